@@ -1,11 +1,11 @@
-"""The `cancel` operation, which ends a task, its unfinished descendants and their delegated parts.
+"""The `cancel` operation, which ends a task, its unfinished descendants and the tasks that they delegated.
 
 `lifecycle/endings.py` finds and cancels those relatives.
 
-Cancelling a landing (a task of the merge queue) races with the move of its target branch, because git and the
-store share no transaction. A landing therefore announces the move in its checkpoint, which needs its lease.
-If the cancellation commits first, the announcement fails, and nothing lands. Otherwise the cancellation is
-rejected.
+A *landing* is a task of the merge queue, which adds an agent's commit to the target branch. Cancelling one
+races with that move of the branch, because git and the store share no transaction. A landing therefore first
+announces the move in its checkpoint (its saved state), which needs its lease. If the cancellation commits
+first, the announcement fails, and the branch stays. Otherwise the cancellation is rejected.
 """
 
 from __future__ import annotations

@@ -5,6 +5,9 @@ One transaction serves any number of claims, in three phases:
 1. Expired leases, due retries and due schedules are processed. So these work even without a running service.
 2. `plan` chooses the tasks for each claim, which `claiming/candidates.py` finds. It only reads.
 3. `PlannedClaims.write` saves the leases.
+
+For phase 1, the code raises `Overdue(callback)`: the storage engine runs the callback, and then reruns the
+claims. A task's *serial* is its row number, and its *brief* is its input. `queue.queue` is a queue's number.
 """
 
 from __future__ import annotations
@@ -98,7 +101,9 @@ def claimable(tx: Transaction, runtime: Runtime, caller: Caller, request: ListCl
     worker for locks and shared limits. For a workspace's queue, agents' roles are not considered.
     """
     if request.queue is None:
-        queues = [each for each in tasks.visible_queues(tx, caller) if sees_queue(caller, each.name)]
+        queues = [
+            queue_row for queue_row in tasks.visible_queues(tx, caller) if sees_queue(caller, queue_row.name)
+        ]
     else:
         queues = [tasks.accessible_queue(tx, caller, request.queue)]
     as_claim = ClaimBatch(
@@ -112,16 +117,16 @@ def claimable(tx: Transaction, runtime: Runtime, caller: Caller, request: ListCl
     filters = _filters(caller, as_claim)
     candidates = CandidateTasks(tx, [(caller, as_claim)], LimitCapacity(tx))
     _require_current(tx, runtime, queues)
-    found: list[ClaimableTask] = []
+    claimable_tasks: list[ClaimableTask] = []
     for queue in queues:
-        first = [] if queue.paused else candidates.first(queue, filters, caller, as_claim)
-        _require_needed_work(tx, first, request.runner)
-        found += (ClaimableTask(queue.name, task.task_id, task.attempts) for task in first)
+        ready = [] if queue.paused else candidates.first(queue, filters, caller, as_claim)
+        _require_needed_work(tx, ready, request.runner)
+        claimable_tasks += (ClaimableTask(queue.name, task.task_id, task.attempts) for task in ready)
     runtime.crash_point("claimable.read")
 
     candidates.capacity.write()  # keeps the queue's place in line for shared resources
     runtime.crash_point("claimable.written")
-    return ClaimableTasks(found)
+    return ClaimableTasks(claimable_tasks)
 
 
 class Assignment(Struct, frozen=True):
@@ -231,8 +236,10 @@ def _decide(
     chosen = _choose(runtime, caller, request, queues, filters, group.candidates)
     _require_needed_work(tx, (task for task, _ in chosen), request.runner)
     budgets.require_unspent(tx, (task for task, _ in chosen))
-    intact = group.candidates.intact_briefs
-    assigned = [_assign(tx, caller, request, task, queue, intact.get(task.serial)) for task, queue in chosen]
+    intact_briefs = group.candidates.intact_briefs
+    assigned = [
+        _assign(tx, caller, request, task, queue, intact_briefs.get(task.serial)) for task, queue in chosen
+    ]
     group.assignments.add(caller, request, assigned)
     return assigned or _empty(tx, runtime, queues, filters, group)
 
@@ -308,7 +315,7 @@ def _with_handover(
 
 
 def _require_needed_work(tx: Transaction, chosen: Iterable[TaskRow], runner: object) -> None:
-    """Raise `Overdue` if a chosen task needs another one that has not succeeded."""
+    """Raise `Overdue` if a chosen task lists another one in `needs` that has not succeeded."""
     if marked := [task for task in chosen if task.labels and blocked_tasks.is_marked(task)]:
         from tessera.queue.claiming import needed_work  # imported lazily: most claims need nothing
 
@@ -395,16 +402,17 @@ def _existing_leases(
     )
     if not (held or assignments.all):
         return []
-    found = {
-        each.after.serial: (each.after, _lease(each)) for each in assignments.with_key(caller, queues, key)
+    by_serial = {
+        assignment.after.serial: (assignment.after, _lease(assignment))
+        for assignment in assignments.with_key(caller, queues, key)
     }
     for task in held:
         if task.expires_at is not None and tx.now < task.expires_at:
             contents = leases.contents(tx, task, briefs.for_holder(tx, task))
             if request.handover:
                 contents, _ = _with_handover(tx, by_number[task.queue], task, contents)
-            found[task.serial] = task, leases.to_model(by_number[task.queue], task, contents)
-    in_order = sorted(found.values(), key=lambda pair: _claim_order(pair[0]))
+            by_serial[task.serial] = task, leases.to_model(by_number[task.queue], task, contents)
+    in_order = sorted(by_serial.values(), key=lambda pair: _claim_order(pair[0]))
     return [lease for _, lease in in_order]
 
 
@@ -428,8 +436,8 @@ def _empty(
             seconds = 1
         seconds = min(seconds, group.candidates.capacity.seconds_until_available(queue))
         earliest = tx.one("earliest_due", queue=queue.queue).value
-        slot = _next_scheduled(tx, runtime, queue.queue)
-        for due in (earliest, slot, group.assignments.first_expiry(queue)):
+        next_scheduled = _next_scheduled(tx, runtime, queue.queue)
+        for due in (earliest, next_scheduled, group.assignments.first_expiry(queue)):
             seconds = min(seconds, retry_after(due, tx.now))
     return Empty(retry_after_seconds=seconds)
 

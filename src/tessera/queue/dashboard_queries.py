@@ -2,6 +2,8 @@
 
 They change with the UI and are not part of the public API. The UI makes all its writes through public
 operations.
+
+A *parked* task has given up its lease to wait for a person's input. `task.parks` counts how often it did so.
 """
 
 from __future__ import annotations

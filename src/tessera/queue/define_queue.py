@@ -1,4 +1,8 @@
-"""Operations that create, configure, pause and resume queues."""
+"""Operations that create, configure, pause and resume queues.
+
+Pausing a queue also notifies the tasks that wait in line for a limit that its tasks share with them, because
+their turn may have come (see `limits/shared_usage.py`).
+"""
 
 from __future__ import annotations
 
@@ -30,11 +34,12 @@ def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     queue: QueueRow | None = tx.one("queue_named", name=request.name)
     if request.turns_by and queue is not None and queue.workspace_id is not None:
         raise InvalidRequest("turns_by: the tasks in a workspace have no labels: omit this setting")
+    # A queue's `queue` column is its number.
     number = tx.one("next_queue").value if queue is None else queue.queue
     before = queue_settings.defaults() if queue is None else queue_settings.read(tx, [queue])[0]
     changes = {name: value for name, value in asdict(request).items() if value is not UNSET}
     after = {**before, **changes}
-    calls = (
+    places_to_notify = (
         shared_usage.lines_affected_by_pause(tx, [number])
         if queue and after["paused"] and not queue.paused
         else []
@@ -49,7 +54,7 @@ def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     caller.record(tx, "queue_defined", number)
     if after["paused"] != before["paused"]:
         _note_pause(tx, caller, number, after["paused"])
-    shared_usage.call_from_lines(tx, calls)
+    shared_usage.call_from_lines(tx, places_to_notify)
     runtime.crash_point("define_queue.written")
     return _config(after)
 
@@ -92,14 +97,16 @@ def _set_paused(tx: Transaction, runtime: Runtime, caller: Caller, name: str, *,
     queue = tasks.accessible_queue(tx, caller, name)
     (before,) = queue_settings.read(tx, [queue])
     after = {**before, "paused": paused}
-    calls = shared_usage.lines_affected_by_pause(tx, [queue.queue]) if paused and not queue.paused else []
+    places_to_notify = (
+        shared_usage.lines_affected_by_pause(tx, [queue.queue]) if paused and not queue.paused else []
+    )
     runtime.crash_point("pause_queue.read")
     if paused == queue.paused:
         return _config(after)
 
     queue_settings.save(tx, queue.queue, after)
     _note_pause(tx, caller, queue.queue, paused)
-    shared_usage.call_from_lines(tx, calls)
+    shared_usage.call_from_lines(tx, places_to_notify)
     runtime.crash_point("pause_queue.written")
     return _config(after)
 

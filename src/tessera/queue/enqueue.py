@@ -1,4 +1,9 @@
-"""The `enqueue` and `enqueue_batch` operations, which share one implementation."""
+"""The `enqueue` and `enqueue_batch` operations, which share one implementation.
+
+`plan` validates the request and builds the new tasks, and `add` inserts them. A task's *brief* is its input,
+and its *serial* is its row number. A task waits until those in its `depends_on` have ended. Those in its
+`needs` must also succeed: otherwise it is *parked*, and waits for a person's decision.
+"""
 
 from __future__ import annotations
 
@@ -89,7 +94,7 @@ class NewTasks(Struct, frozen=True):
 
     task_ids: list[str]
     tasks: list[NewTask]
-    lanes: list[tuple[int, str, int]]  # lanes that must be created
+    lanes: list[tuple[int, str, int]]  # the (queue, kind, effect class) combinations that are new
     missing_checks: list[tuple[int, int]]  # see `task_groups.missing_checks`
     event_data: dict[str, str]  # JSON event data by task id
     other_briefs: list[int]  # indexes of specs whose task already exists with a different brief
@@ -115,7 +120,9 @@ class _BatchState:
         # A dependency on a requeued task refers to its successor instead.
         failed = [task for task in self.tasks.values() if task.state in FAILED]
         self.replaced = tasks.replacements(tx, failed) if failed else {}
-        needed = (self.dependency(each) for spec in specs for each in spec.needs or ()) if failed else ()
+        needed = (
+            (self.dependency(task_id) for spec in specs for task_id in spec.needs or ()) if failed else ()
+        )
         self.failed = {task.serial: task.state for task in needed if task and task.state in FAILED}
         self.holders = new_tasks.key_holders(tx, unique) if unique else {}
         self.added: dict[tuple[int, str], NewTask] = {}  # by queue and unique key
@@ -174,6 +181,7 @@ def plan(
                         raise InvalidRequest(
                             f"task_id: tasks[{first}] has the same id but a different brief (input)"
                         )
+                # The serial is 0 for a task that an earlier spec of this batch adds.
                 if not isinstance(task, NewTask) and task.serial:
                     existing.setdefault(task.serial, (index, sha256))
         except TesseraError as error:
@@ -196,7 +204,13 @@ def plan(
     lanes = tasks.missing_lanes(tx, {(task.queue, task.kind, task.effect) for task in new})
     missing_checks = task_groups.missing_checks(tx, new)
     return NewTasks(
-        task_ids, new, lanes, missing_checks, event_data, _differing_briefs(tx, existing), known.failed
+        task_ids,
+        new,
+        lanes,
+        missing_checks,
+        event_data,
+        other_briefs=_differing_briefs(tx, existing),
+        failed=known.failed,
     )
 
 
@@ -292,10 +306,12 @@ def _planned(
         if holder is not None and new_tasks.holds_key(holder, tx.now):
             return NamedTask(holder.serial, holder.task_id, queue.queue, holder.state, queue.name, None)
     has_dependencies = spec.depends_on or spec.needs
-    depends_on, pending_deps, mark = _dependencies(caller, spec, known) if has_dependencies else ((), 0, None)
+    depends_on, pending_deps, needs_label = (
+        _dependencies(caller, spec, known) if has_dependencies else ((), 0, None)
+    )
     uses = resources.encode(spec.uses, spec.alone) if spec.uses or spec.alone else None
-    has_labels = spec.labels or spec.sender or spec.recipient or mark
-    labels = label_text.encode(labels_of(spec) | (mark or {})) if has_labels else None
+    has_labels = spec.labels or spec.sender or spec.recipient or needs_label
+    labels = label_text.encode(labels_of(spec) | (needs_label or {})) if has_labels else None
     task_id = spec.task_id or runtime.new_id("t_")
     effect = EFFECT_RANK[spec.effect_class]
     facts = tasks.fact_values(spec)
@@ -312,9 +328,12 @@ def _planned(
     )
     if spec.unique_key is None:
         return task
-    before = 0 if holder is None else holder.serial
+    previous_holder = 0 if holder is None else holder.serial
     return replace(
-        task, unique_key=spec.unique_key, unique_after=new_tasks.key_after_end(spec), unique_before=before
+        task,
+        unique_key=spec.unique_key,
+        unique_after=new_tasks.key_after_end(spec),
+        unique_before=previous_holder,
     )
 
 
@@ -324,14 +343,14 @@ def _dependencies(
     """Return the ids of a new task's dependencies, how many are unfinished, and its label if it needs any."""
     needed = _states(caller, "needs", spec.needs or (), known)
     states = _states(caller, "depends_on", spec.depends_on, known) | needed
-    others = sorted(states.keys() - needed.keys())
-    if needed and (len(others) > needs.OTHERS_MAX or len(states) > DEPENDENCIES_PER_TASK_MAX):
+    only_awaited = sorted(states.keys() - needed.keys())
+    if needed and (len(only_awaited) > needs.OTHERS_MAX or len(states) > DEPENDENCIES_PER_TASK_MAX):
         raise InvalidRequest(
             f"needs: a task can have {DEPENDENCIES_PER_TASK_MAX} dependencies. If some must succeed, at most "
             f"{needs.OTHERS_MAX} may only have to end: add a task that waits for those, and depend on it"
         )
     pending = sum(state not in ENDED for state in states.values())
-    return tuple(states), pending, needs.mark(len(states), others) if needed else {}
+    return tuple(states), pending, needs.mark(len(states), only_awaited) if needed else {}
 
 
 def _states(caller: Caller, field: str, named: Sequence[str], known: _BatchState) -> dict[str, int]:
@@ -340,21 +359,21 @@ def _states(caller: Caller, field: str, named: Sequence[str], known: _BatchState
     Each must exist in a queue that the API key can access.
     """
     # A task in a tenant's private queue is reported as missing, so that its output cannot leak.
-    found = {
+    dependencies = {
         task_id: task
         for task_id in named
         if (task := known.dependency(task_id)) and task.workspace_id is None
     }
-    if not all(sees_queue(caller, task.queue_name) for task in found.values()):
+    if not all(sees_queue(caller, task.queue_name) for task in dependencies.values()):
         raise Forbidden(HIDDEN_DEPENDENCY)
     for index, task_id in enumerate(named):
         if task_id in known.removed:
             raise NotFound(
                 f"{field}[{index}]: the task finished and was removed by retention: omit this dependency"
             )
-        if task_id not in found:
+        if task_id not in dependencies:
             raise NotFound(f"{field}[{index}]: the task does not exist: enqueue it first")
-    return {task.task_id: task.state for task in found.values()}
+    return {task.task_id: task.state for task in dependencies.values()}
 
 
 def _cancel_at(now: int, spec: TaskSpec) -> int:

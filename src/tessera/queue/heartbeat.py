@@ -50,7 +50,7 @@ class _Planned(Struct, frozen=True):
     contents: leases.Contents
     progress: ProgressRow | None
     renews: bool
-    has_jobs: bool  # running model jobs must move to the renewed lease
+    has_jobs: bool  # the records of running LLM calls must move to the renewed lease
 
 
 def heartbeat(tx: Transaction, runtime: Runtime, caller: Caller, request: Heartbeat) -> Lease:
@@ -70,7 +70,7 @@ def _heartbeat_loaded(
     tx: Transaction, runtime: Runtime, caller: Caller, request: Heartbeat, task: TaskRow | None
 ) -> Lease:
     """Apply a heartbeat to a task that is already loaded."""
-    planned = _plan(tx, caller, request, task, {})
+    planned = _plan(tx, caller, request, task, intact={})
     runtime.crash_point("heartbeat.read")
 
     lease = _write(tx, caller, planned)
@@ -81,26 +81,28 @@ def _heartbeat_loaded(
 def heartbeat_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: HeartbeatBatch) -> Extended:
     """Extend several leases. A rejected heartbeat does not affect the others."""
     outcomes: list[_Planned | TesseraError] = []
-    lapsed: list[OverdueStep] = []
+    expiry_steps: list[OverdueStep] = []
     accepted: set[str] = set()
-    found = tasks.tasks_by_id(tx, [entry.task_id for entry in request.heartbeats])
-    leased = [task for task in found.values() if task.state == LEASED]
-    intact = briefs.each_intact(tx, leased) if leased else {}
+    rows = tasks.tasks_by_id(tx, [entry.task_id for entry in request.heartbeats])
+    leased = [task for task in rows.values() if task.state == LEASED]
+    intact_briefs = briefs.each_intact(tx, leased) if leased else {}
     for entry in request.heartbeats:
         try:
-            planned = _plan(tx, caller, entry, found.get(entry.task_id), intact)
+            planned = _plan(tx, caller, entry, rows.get(entry.task_id), intact_briefs)
         except Overdue as overdue:  # collected, so that the batch is rerun once instead of once per lease
-            lapsed.append(overdue.settle)
+            expiry_steps.append(overdue.settle)
         except TesseraError as error:
             outcomes.append(error)
         else:
             outcomes.append(InvalidRequest(_TWICE) if entry.task_id in accepted else planned)
             accepted.add(entry.task_id)
-    if lapsed:
-        raise Overdue(*lapsed)
+    if expiry_steps:
+        raise Overdue(*expiry_steps)
     runtime.crash_point("heartbeat.read")
 
-    results = [_write(tx, caller, each) if isinstance(each, _Planned) else each for each in outcomes]
+    results = [
+        _write(tx, caller, outcome) if isinstance(outcome, _Planned) else outcome for outcome in outcomes
+    ]
     runtime.crash_point("heartbeat.written")
     return Extended(results=with_problems(results))
 
@@ -125,17 +127,20 @@ def reclaim(tx: Transaction, runtime: Runtime, caller: Caller, request: Reclaim)
     if not is_latest or (lease.fencing_token != request.fencing_token and lease.claim_key != claim_key):
         raise StaleLease
     require_effect_class(caller, task.effect)
-    key = None if caller.key_id in (None, lease.key_id) else tx.one("key_standing", key_id=lease.key_id)
-    if key is None or (key.revoked_at is None and tx.now < key.expires_at):
+    former_key = (
+        None if caller.key_id in (None, lease.key_id) else tx.one("key_standing", key_id=lease.key_id)
+    )
+    if former_key is None or (former_key.revoked_at is None and tx.now < former_key.expires_at):
         owns_lease(caller, lease.key_id)
     is_past_deadline = task.cancel_at is not None and task.cancel_at <= tx.now
     if task.state == LEASED:
-        held = task if key is None else replace(task, key_id=caller.key_id, claim_key=claim_key)
+        held = task if former_key is None else replace(task, key_id=caller.key_id, claim_key=claim_key)
         has_expired = (task.expires_at or 0) <= tx.now  # but the expiry is not recorded yet
         if request.after_pause and has_expired and not is_past_deadline:
             held = replace(held, expires_at=tx.now + 1, claim_key=claim_key)
-        beat = Heartbeat(task.task_id, task.fencing_token, renew=held is not task)
-        return _heartbeat_loaded(tx, runtime, caller, beat, held)
+        # A lease that was taken over or revived gets a new fencing token.
+        renewal = Heartbeat(task.task_id, task.fencing_token, renew=held is not task)
+        return _heartbeat_loaded(tx, runtime, caller, renewal, held)
     if is_past_deadline:
         raise Overdue(partial(overdue.process_task, task.serial))
     capacity = LimitCapacity(tx)
@@ -174,9 +179,10 @@ def _plan(
     checkpoint = None
     if request.checkpoint != NULL:
         checkpoint = canonical(request.checkpoint, "checkpoint", CHECKPOINT_BYTES_MAX)
-    is_replay = request.renew and _was_renewed(tx, request, row)
-    task, queue = leases.require_held(tx, caller, request.task_id, request.fencing_token + is_replay, row)
-    renews = request.renew and not is_replay
+    is_repeat = request.renew and _was_renewed(tx, request, row)
+    # A repeated renewal carries the previous token, which is one less than the current one.
+    task, queue = leases.require_held(tx, caller, request.task_id, request.fencing_token + is_repeat, row)
+    renews = request.renew and not is_repeat
     if renews and task.requirement is not None:
         raise Forbidden(
             "this lease cannot be renewed, because workspace (tenant) queues do not support renewal: "

@@ -26,23 +26,23 @@ _TASKS_PER_PART = 64
 
 def _add_locks(locks: Locks, planner: Planner, operation: str, request: Any) -> None:
     """Add to `locks` the task ids and idempotency keys that must be locked before `request` runs."""
-    claims = operation in _CLAIMS or operation == "submit_and_claim"
-    if claims and isinstance(key := getattr(request, "idempotency_key", None), str):
+    is_claim = operation in _CLAIMS or operation == "submit_and_claim"
+    if is_claim and isinstance(key := getattr(request, "idempotency_key", None), str):
         locks.others.add(Lock(Kind.CLAIM_KEYS, (key,)))
     if operation in ("requeue", "requeue_tasks"):  # these also lock relatives that the request does not name
         locks.others.add(Lock(Kind.REQUEUES))
     if operation in ("define_queue", "pause_queue", "resume_queue"):
         locks.others.add(Lock(Kind.QUEUE_SETTINGS))
-    parts = [request, *(part for name in _LISTS for part in getattr(request, name, ()))]
-    ids = {part.task_id for part in parts if isinstance(getattr(part, "task_id", None), str)}
+    entries = [request, *(entry for name in _LISTS for entry in getattr(request, name, ()))]
+    ids = {entry.task_id for entry in entries if isinstance(getattr(entry, "task_id", None), str)}
     ids.update(getattr(request, "task_ids", None) or ())
     if operation in ("cancel", "cancel_tasks"):
-        locks.families |= ids
+        locks.families |= ids  # with their descendants
     elif operation in _SUBMITS:
         locks.ending |= ids
     locks.tasks |= ids
-    for part in parts:
-        locks.tasks.update(getattr(part, "depends_on", ()), getattr(part, "needs", None) or ())
+    for entry in entries:
+        locks.tasks.update(getattr(entry, "depends_on", ()), getattr(entry, "needs", None) or ())
 
 
 def _is_plain(spec: TaskSpec) -> bool:

@@ -48,9 +48,9 @@ def register_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Reg
     """
     task = tasks.get_task(tx, caller, request.task_id, reject_removed=removed_tasks.reject_stale_lease)
     require_task_access(caller, tasks.queue_of(tx, task).name, task.kind)
-    known: JobRow | None = tx.one("job_named", job_id=request.job_id)
-    if known is not None:
-        return _same_job(caller, known, request, tx.now)
+    existing: JobRow | None = tx.one("job_named", job_id=request.job_id)
+    if existing is not None:
+        return _same_job(caller, existing, request, tx.now)
     leases.require_live(tx, caller, task, request.fencing_token)
     job = JobRow(
         job=0,  # assigned by the database
@@ -95,32 +95,34 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Updat
     status = _next_status(_status_at(job, tx.now), request.status)
     task: TaskRow = tx.one("task_numbered", serial=job.serial)
     failure = None
-    others: dict[int, int] = {}
-    if status == "cancelled" and job.status != status and _of_lease(job, task):
+    other_jobs: dict[int, int] = {}
+    if status == "cancelled" and job.status != status and _is_of_current_lease(job, task):
         _require_unexpired(tx, task)
         failure = failures.plan(tx, runtime, task, CANCELLED)
-        others = stored_jobs.running_beside(tx, job)
+        other_jobs = stored_jobs.running_beside(tx, job)
     ended = endings.plan(tx, [failure.after] if failure else [])
     runtime.crash_point("update_job.read")
 
-    after = dict(
+    changes = dict(
         status=status,
         usage=job.usage if usage is None else usage,
         cost_usd=job.cost_usd if request.cost_usd is None else request.cost_usd,
     )
-    tx.write("update_job", job_id=job.job_id, read_status=job.status, now=tx.now, **after)
+    tx.write("update_job", job_id=job.job_id, read_status=job.status, now=tx.now, **changes)
     added_usd = 0 if request.cost_usd is None else request.cost_usd - (job.cost_usd or 0)
-    earlier = tokens_in(job.usage)
-    tokens = earlier if usage is None else tokens_in(usage)
-    unpriced = (tokens if after["cost_usd"] is None else 0) - (earlier if job.cost_usd is None else 0)
-    budgets.charge(tx, task, added_usd, tokens - earlier, unpriced)
-    _note(tx, caller, "job_updated", job, task, _public(status))
+    earlier_tokens = tokens_in(job.usage)
+    tokens = earlier_tokens if usage is None else tokens_in(usage)
+    unpriced = (tokens if changes["cost_usd"] is None else 0) - (
+        earlier_tokens if job.cost_usd is None else 0
+    )
+    budgets.charge(tx, task, added_usd, tokens - earlier_tokens, unpriced)
+    _note(tx, caller, "job_updated", job, task, _public_status(status))
     if failure is not None:
         failures.write(tx, failure, caller.key_id)
-        stored_jobs.request_stop(tx, others, {task.serial: task}, caller.key_id)
+        stored_jobs.request_stop(tx, other_jobs, {task.serial: task}, caller.key_id)
         endings.write(tx, ended)
     runtime.crash_point("update_job.written")
-    return _to_model(structs.replace(job, updated_at=tx.now, **after), tx.now)
+    return _to_model(structs.replace(job, updated_at=tx.now, **changes), tx.now)
 
 
 def jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListJobs) -> Jobs:
@@ -165,7 +167,7 @@ def _status_at(job: JobRow, now: int) -> str:
     return ABANDONED if job.status == CANCEL_REQUESTED and is_silent else job.status
 
 
-def _public(status: str) -> str:
+def _public_status(status: str) -> str:
     return "incomplete" if status == ABANDONED else status
 
 
@@ -181,7 +183,7 @@ def _next_status(status: str, reported: str | None) -> str:
     return reported if reported in JOB_ENDED or status != CANCEL_REQUESTED else CANCEL_REQUESTED
 
 
-def _of_lease(job: JobRow, task: TaskRow) -> bool:
+def _is_of_current_lease(job: JobRow, task: TaskRow) -> bool:
     """Return True if the LLM call `job` was made under the task's current lease."""
     return task.state == LEASED and task.fencing_token == job.fencing_token
 
@@ -202,7 +204,7 @@ def _note(tx: Transaction, caller: Caller, event: str, job: JobRow, task: TaskRo
     The event has the fencing token of the lease under which the call was made. It also names the worker,
     unless that lease has ended.
     """
-    worker = task.worker if _of_lease(job, task) else None
+    worker = task.worker if _is_of_current_lease(job, task) else None
     data = json_text({"job_id": job.job_id, "status": status})
     tx.event(event, job.queue, job.task_id, worker, job.fencing_token, caller.key_id, data)
 
@@ -213,7 +215,7 @@ def _to_model(job: JobRow, now: int) -> Job:
         task_id=job.task_id,
         fencing_token=job.fencing_token,
         model=job.model,
-        status=_public(_status_at(job, now)),
+        status=_public_status(_status_at(job, now)),
         usage=raw(job.usage),
         cost_usd=job.cost_usd,
         created_at=rfc3339(job.created_at),

@@ -1,4 +1,8 @@
-"""The `park` operation, which makes a task wait for input."""
+"""The `park` operation, which makes a task wait for input.
+
+A parked task has given up its lease, and shows a question to the user. `task.parks` counts how often it was
+parked, and that number ties a question and its answer's schema to one wait.
+"""
 
 from __future__ import annotations
 
@@ -31,13 +35,13 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
     parked = transitions.parked(task, tx.now, request.reason, caller.key_id, request.resume_within)
     view = tasks.view(tx, caller, parked)
     running = stored_jobs.running(tx, [task.serial])
-    asked = None if schema is None else _open_question(tx, caller, task, request, schema)
-    question_id = asked or runtime.new_id("q_")
+    existing_id = None if schema is None else _open_question(tx, caller, task, request, schema)
+    question_id = existing_id or runtime.new_id("q_")
     runtime.crash_point("park.read")
 
     if schema is not None:
         tx.write("insert_park_schema", serial=task.serial, park=parked.parks, input_schema=schema)
-    if asked:
+    if existing_id:
         tx.write("park_question", question_id=question_id, park=parked.parks)
     else:
         values = stored_questions.question_values(

@@ -1,5 +1,9 @@
 """Predict which queries a queue operation will run, so that they can be sent in one round trip.
 
+The remote storage engines, PostgreSQL and Cloudflare D1, read the `Hints` at the end. `calls` is a batch of
+(caller, request) pairs for one operation. A `Read` names an SQL statement and its parameters, of which a
+`ColumnOf` is taken from the result of another read. `planner.recall` returns a cached result, or None.
+
 Why: docs/decisions/d1.md#reads-are-prefetched
 """
 
@@ -84,7 +88,7 @@ def _postgres_reads(planner: Planner, operation: str, calls: Calls) -> Iterator[
         specs = request.tasks if isinstance(request, TaskBatch) else [request]
         yield from (read for read in _enqueue_reads(specs) if read.name == "tasks_named")
     elif isinstance(getattr(request, "task_id", None), str):
-        yield from (Read("task_named", (each.task_id,)) for _, each in calls)
+        yield from (Read("task_named", (other.task_id,)) for _, other in calls)
 
 
 def _d1_reads(planner: Planner, operation: str, calls: Calls) -> Iterator[Read]:
@@ -121,7 +125,9 @@ def _named_reads(operation: str, request: object) -> Iterator[Read]:
     if isinstance(task_id, str):
         task = Read("task_named", (task_id,))
         for name, columns in (("queue_numbered", "queue"), *_TASK_READS.get(operation, ())):
-            values = (ColumnOf(task, column.strip("[]"), column[0] == "[") for column in columns.split())
+            values = (
+                ColumnOf(task, column.strip("[]"), as_list=column[0] == "[") for column in columns.split()
+            )
             yield from (task, Read(name, tuple(values)))
         if operation == "cancel":
             yield Read(

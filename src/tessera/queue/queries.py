@@ -1,4 +1,8 @@
-"""Read-only operations on queues, tasks, results and events."""
+"""Read-only operations on queues, tasks, results and events.
+
+A task's *brief* is its input, and its *serial* is its row number. A *parked* task waits for a person's input,
+and a *suspended* one is a durable task that has given up its worker while it waits.
+"""
 
 from __future__ import annotations
 
@@ -71,9 +75,9 @@ def queues(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames
     A queue that belongs to a workspace (a tenant) is visible only to that tenant's API keys and to admin
     keys.
     """
-    sight = workspace_filter(caller)
+    workspace_id = workspace_filter(caller)
     rows: list[QueueRow] = tx.all(
-        "queues_page", after=request.after or "", workspace_id=sight, limit=request.limit + 1
+        "queues_page", after=request.after or "", workspace_id=workspace_id, limit=request.limit + 1
     )
     page, after = page_of(rows, request.limit, "name")
     return Queues(queues=to_models(tx, page), next=after)
@@ -135,10 +139,10 @@ def _with_documents(
     for first in range(0, len(rows), DOCUMENTS_READ_MAX):
         part = rows[first : first + DOCUMENTS_READ_MAX]
         inputs = briefs.each_intact(tx, [row for row in part if task_rows.shows_brief(caller, row)])
-        found = (
+        result_rows = (
             tx.all("last_results_of", serials=json_text([row.serial for row in part])) if with_results else ()
         )
-        results = {result.serial: result for result in found}
+        results = {result.serial: result for result in result_rows}
         yield from ((row, inputs.get(row.serial), results.get(row.serial)) for row in part)
 
 
@@ -148,20 +152,20 @@ def page_of_tasks(tx: Transaction, caller: Caller, request: ListTasks) -> list[T
     queues = task_rows.queue_filter(tx, caller, request.queue)
     labels = label_text.of_filter(request.labels)
     size = request.limit + 1
-    if not labels and request.state is request.kind is queues is None:
+    if not labels and request.state is None and request.kind is None and queues is None:
         return tx.all("tasks_page", after=after, limit=size)
     states = range(len(STATES)) if request.state is None else [STATE_NUMBER[request.state]]
-    lanes = dict(queues=queues, kind=request.kind, effect=None, states=json_text([*states]))
+    conditions = dict(queues=queues, kind=request.kind, effect=None, states=json_text([*states]))
     if not labels:
-        return tx.all("tasks_page_of", after=after, limit=size, **lanes)
-    found: list[TaskRow] = []
-    while rows := label_index.candidates(tx, labels, lanes, after, size, oldest_first=True):
-        found += [row for row in rows if label_text.has_all(row.labels, labels)]
-        if len(found) > request.limit or len(rows) < size:
+        return tx.all("tasks_page_of", after=after, limit=size, **conditions)
+    matching: list[TaskRow] = []
+    while rows := label_index.candidates(tx, labels, conditions, after, size, oldest_first=True):
+        matching += [row for row in rows if label_text.has_all(row.labels, labels)]
+        if len(matching) > request.limit or len(rows) < size:
             break
         after = rows[-1].serial
         size = PAGE_MAX
-    return found[: request.limit + 1]
+    return matching[: request.limit + 1]
 
 
 def results(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> Results:
@@ -193,7 +197,7 @@ def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBackl
     queue = task_rows.accessible_queue(tx, caller, request.name)
     row: BacklogRow = tx.one("backlog", queue=queue.queue, now=tx.now, parked_max=PARKED_COUNTED_MAX)
     held_back = waiting.held_back(tx, queue)
-    needs = waiting.needing_effects(tx, caller, queue) if row.ready else {}
+    needed_effects = waiting.needing_effects(tx, caller, queue) if row.ready else {}
     counts = Backlog(
         queue.name,
         row.ready,
@@ -201,7 +205,7 @@ def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBackl
         row.waiting - row.parked,
         row.parked,
         held_back,
-        needs or UNSET,
+        needed_effects or UNSET,
         suspended=row.suspended,
     )
     if request.by_recipient:

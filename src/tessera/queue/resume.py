@@ -1,4 +1,8 @@
-"""The `resume` operation, which supplies the input that a parked (waiting) task asked for."""
+"""The `resume` operation, which supplies the input that a parked (waiting) task asked for.
+
+A task is parked with one question at a time. A durable task that waits through `update_waits` can have
+several open questions (`KeyedQuestion`), and `resume` answers those too.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +44,7 @@ def resume(tx: Transaction, runtime: Runtime, caller: Caller, request: Resume) -
     view = tasks.view(tx, caller, resumption.after)
     runtime.crash_point("resume.read")
 
-    stored_questions.write_resumption(tx, caller, resumption, None)
+    stored_questions.write_resumption(tx, caller, resumption, worker=None)
     runtime.crash_point("resume.written")
     return view
 
@@ -54,7 +58,7 @@ def _answer(
     view = tasks.view(tx, caller, after)
     runtime.crash_point("resume.read")
 
-    questions.write_answer(tx, caller, task, after, question, document, None)
+    questions.write_answer(tx, caller, task, after, question, document, worker=None)
     runtime.crash_point("resume.written")
     return view
 

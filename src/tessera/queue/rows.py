@@ -1,4 +1,9 @@
-"""Row types returned by the statements in `statements.sql`."""
+"""Row types for queues, tasks, results and events, returned by the statements in `statements.sql`.
+
+`serial` is a task's row number, and an integer `queue` is a queue's number. Times are microseconds since the
+Unix epoch. A task's *brief* is its input. A *lane* holds a queue's tasks of one kind and effect class. A
+*parked* task waits for a person's input: `parks` counts those waits, and `park` is the number of one.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +27,7 @@ class QueueRow(Row, frozen=True):
     weight: int
     paused: int
     workspace_id: str | None = None
-    limited: int = 0  # 0: no limits; 1: some tasks use resources; 2: the queue or a kind is limited or paused
+    limited: int = 0  # which limit checks its claims make, or 0 for none; see `queue/limits/reservations.py`
     max_crashes: int = 0
     has_budgets: int = 0  # see `queue/limits/named_budgets.py`
 
@@ -131,8 +136,8 @@ class TaskRow(PortableColumns, frozen=True):
     dependencies: int
     pending_deps: int
     requeued_from: int | None
-    requirement: int | None
-    lapse: str | None  # in the format of `overdue.py`
+    requirement: int | None  # the number of its `RequirementRow`, for a task in a workspace
+    lapse: str | None  # its last expired lease, in the format of `queue/lifecycle/overdue.py`
     budget: str | None  # see `queue/limits/budgets.py`
     kind: str
     effect: int
@@ -534,7 +539,7 @@ class ProgressRow(Row, frozen=True):
     fencing_token: int
     line: str | None
     fraction: float | None
-    told_at: int | None
+    told_at: int | None  # when `line` or `fraction` was reported
     checkpoint: str | None
     saved_at: int | None
 

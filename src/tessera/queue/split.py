@@ -3,6 +3,8 @@
 In a workspace's private queue, a child inherits its parent's *requirement*: the role and capabilities that an
 agent needs to claim it. Many tasks have the same requirement, so each distinct one is stored once per queue
 and has a numeric id.
+
+A task's *brief* is its input.
 """
 
 from __future__ import annotations
@@ -50,18 +52,18 @@ def fan_out(tx: Transaction, runtime: Runtime, caller: Caller, request: FanOut) 
 
 
 def _create_children(tx: Transaction, runtime: Runtime, caller: Caller, request: Split | FanOut) -> Children:
-    documents = accepted_briefs(request.children)
+    child_briefs = accepted_briefs(request.children)
     parent, _ = leases.require_held(tx, caller, request.task_id, request.fencing_token)
-    new = NewChildren(tx, runtime, caller, parent, request.children, documents, {})
+    new_children = NewChildren(tx, runtime, caller, parent, request.children, child_briefs, omitted={})
     if isinstance(request, Split):
-        _check_descendant_limit(tx, parent, len(documents))
+        _check_descendant_limit(tx, parent, len(child_briefs))
     runtime.crash_point("split.read")
 
-    new.write(tx, caller.key_id)
-    after = transitions.split(parent, tx.now, len(documents))
-    tasks.move(tx, parent, after, "split", caller.key_id, children=len(documents))
+    new_children.write(tx, caller.key_id)
+    after = transitions.split(parent, tx.now, len(child_briefs))
+    tasks.move(tx, parent, after, "split", caller.key_id, children=len(child_briefs))
     runtime.crash_point("split.written")
-    return Children(children=[child.task_id for child in new.tasks])
+    return Children(children=[child.task_id for child in new_children.tasks])
 
 
 class NewChildren:
@@ -131,6 +133,7 @@ def accepted_briefs(children: Sequence[Child]) -> list[str]:
 def _with_existing_dependencies(
     child: transitions.NewTask, omitted: Mapping[str, TaskRow | None]
 ) -> transitions.NewTask:
+    """Replace a child's dependencies on omitted entries with the existing tasks for them, or drop them."""
     is_pending = {task_id: True for task_id in child.depends_on if task_id not in omitted}
     is_pending |= {row.task_id: row.state not in ENDED for row in map(omitted.get, child.depends_on) if row}
     return replace(child, depends_on=tuple(is_pending), pending_deps=sum(is_pending.values()))
@@ -186,8 +189,8 @@ def _child(
 
 
 def _labels(parent: TaskRow, child: Child) -> str | None:
-    own = task_addresses.with_addresses(child.labels, sender=None, recipient=None)
-    return label_text.encode(label_text.extended(label_text.decode(parent.labels), own))
+    child_labels = task_addresses.with_addresses(child.labels, sender=None, recipient=None)
+    return label_text.encode(label_text.extended(label_text.decode(parent.labels), child_labels))
 
 
 def _uses(parent: TaskRow, child: Child) -> str | None:

@@ -1,5 +1,8 @@
 """The `submit` and `submit_batch` operations, which share one implementation.
 
+A submit reports a task's result and ends its lease. The response is a *receipt*, which has a hash of the
+result. `plan` validates a batch of submits without writing, and `SubmitGroup.write` saves the accepted ones.
+
 Why: docs/decisions/leases-and-claims.md#batches
 """
 
@@ -51,7 +54,9 @@ class SubmitGroup:
         self.ended: list[PlannedSubmit] = []
         self.endings = endings.NONE  # the changes to the relatives of the ended tasks
         self.submitted: set[int] = set()  # serials of the tasks submitted so far
-        self.permitted: tuple[Caller, int, str] | None = None  # the last caller, queue and kind to pass
+        self.permitted: tuple[Caller, int, str] | None = (
+            None  # the last (caller, queue, kind) that was allowed
+        )
         task_ids = []
         keys = []
         for _, request in requests:
@@ -89,14 +94,14 @@ def submits(
 def plan(tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, Submit]]) -> SubmitGroup:
     """Validate each submit request and work out its changes, without writing anything."""
     group = SubmitGroup(tx, requests)
-    lapsed: list[OverdueStep] = []
+    expiry_steps: list[OverdueStep] = []
     for caller, request in requests:
         try:
             group.outcomes.append(result_or_error(_decide, tx, runtime, caller, request, group))
         except Overdue as overdue:  # collected, so that the batch is rerun once instead of once per lease
-            lapsed.append(overdue.settle)
-    if lapsed:
-        raise Overdue(*lapsed)
+            expiry_steps.append(overdue.settle)
+    if expiry_steps:
+        raise Overdue(*expiry_steps)
     group.endings = endings.plan(tx, [planned.after for planned in group.ended])
     runtime.crash_point("submit.read")
     return group
@@ -137,15 +142,16 @@ def _decide(
     task = group.tasks.get(request.task_id)
     if task is None:
         return removed_tasks.replayed(tx, caller, request, is_taken=key in group.results)
-    if group.permitted != (access := (caller, task.queue, task.kind)):
+    access = caller, task.queue, task.kind
+    if group.permitted != access:  # consecutive submits usually need the same check
         queue = tasks.queue_of(tx, task)
         if not sees_workspace(caller, queue.workspace_id):
             raise NotFound("the task does not exist")
         require_task_access(caller, queue.name, task.kind)
         group.permitted = access
-    first = group.results.get(key)
-    if first is not None:
-        return _replayed(task, first)
+    earlier = group.results.get(key)
+    if earlier is not None:
+        return _replayed(task, earlier)
     if key in group.removed:
         raise IdempotencyConflict(_KEY_CONFLICT)
     if task.serial in group.submitted:

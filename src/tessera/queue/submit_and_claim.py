@@ -1,5 +1,9 @@
 """The `submit_and_claim` operation, which submits results and leases the next tasks in one transaction.
 
+A transaction normally does all its reads before its first write, so the new tasks are chosen before the
+results are saved. If saving could change that choice, the results are saved first, and the claim runs as a
+follow-up.
+
 Why: docs/decisions/leases-and-claims.md#a-submit-can-carry-the-next-claim
 """
 
@@ -48,8 +52,8 @@ def submits_and_claims(
         tx, runtime, [(caller, entry) for caller, request in requests for entry in request.submits]
     )
     claims = [(caller, claim_of(request)) for caller, request in requests]
-    numbers = {planned.before.queue for planned in submits.ended}
-    limited = [number for number in numbers if tx.one("queue_numbered", queue=number).limited]
+    queue_numbers = {planned.before.queue for planned in submits.ended}
+    limited = [number for number in queue_numbers if tx.one("queue_numbered", queue=number).limited]
     frees_resources = any(planned.before.uses for planned in submits.ended)
     if limited or frees_resources or _changes_candidates(submits, claims) or _may_share(tx, claims):
         submits.write(tx, runtime)
@@ -104,7 +108,13 @@ def _may_share(tx: Transaction, claims: Claims) -> bool:
     If so, the caller must save the task results before it runs the claims. Such claims lock the limit, and
     an ended lease may have freed it.
     """
-    names = {name for _, each in claims if each.limit for name in (each.queue, *(each.queues or ())) if name}
+    names = {
+        name
+        for _, request in claims
+        if request.limit
+        for name in (request.queue, *(request.queues or ()))
+        if name
+    }
     return shared_usage.apply_to(tx, (tx.one("queue_named", name=name) for name in sorted(names)))
 
 
@@ -115,7 +125,9 @@ def _changes_candidates(submits: submit.SubmitGroup, claims: Claims) -> bool:
     claim is a retry, because a retry returns the original claim's live leases.
     """
     keys = {request.idempotency_key for _, request in claims} - {None}
-    may_wake = any(each.wakes is not False or each.task.state != WAITING for each in submits.endings.waiters)
+    may_wake = any(
+        waiter.wakes is not False or waiter.task.state != WAITING for waiter in submits.endings.waiters
+    )
     return bool(may_wake or submits.endings.family) or any(
         planned.failure is not None or planned.before.claim_key in keys for planned in submits.ended
     )
@@ -134,8 +146,8 @@ def _lease_afterwards(
     write. PostgreSQL skips them if they would lock rows out of order.
     """
     claims = [
-        (caller, claim_of(without_claim(each) if type(each) is BehindWaitingClaims else each))
-        for caller, each in requests
+        (caller, claim_of(without_claim(request) if type(request) is BehindWaitingClaims else request))
+        for caller, request in requests
     ]
     changed = [
         *(planned.before for planned in written.ended),

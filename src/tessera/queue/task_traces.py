@@ -16,7 +16,7 @@ def of_tasks(request: Model, traceparent: str | None) -> Model:
     if traceparent is None:
         return request
     match request:
-        case Model() if getattr(request, "traceparent", "") is None:
+        case Model() if getattr(request, "traceparent", "") is None:  # it has the field, which is not set
             return structs.replace(request, traceparent=traceparent)
         case TaskBatch():
             tasks = [

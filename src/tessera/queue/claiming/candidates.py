@@ -8,6 +8,9 @@ among them. Two kinds of task are skipped for some workers:
   workers, so that only the one that crashes its worker is dead-lettered. The more often it was lost, the
   fewer suspects may share its worker. This applies only to workers that have called `announce_worker`.
 
+A *lane* holds a queue's tasks of one kind and effect class, so a claim's filters select whole lanes. A task's
+`serial` is its row number, its `brief` is its input, and its `lapse` describes its last expired lease.
+
 Why: docs/decisions/leases-and-claims.md#a-program-never-continues-a-python-task
 Why: docs/decisions/leases-and-claims.md#suspects-are-retried-apart
 """
@@ -66,11 +69,11 @@ class CandidateTasks(Struct):
 
     def first(self, queue: QueueRow, filters: Filters, caller: Caller, request: Claim) -> list[TaskRow]:
         """Return the queue's next ready tasks, except those already assigned in this transaction."""
-        found = self._first_admitted(queue, filters, caller, request)
-        while request.runner and (narrower := _without_python_tasks(self.tx, queue, filters, found)):
+        ready = self._first_admitted(queue, filters, caller, request)
+        while request.runner and (narrower := _without_python_tasks(self.tx, queue, filters, ready)):
             filters = narrower
-            found = self._first_admitted(queue, filters, caller, request)
-        return found
+            ready = self._first_admitted(queue, filters, caller, request)
+        return ready
 
     def _first_admitted(
         self, queue: QueueRow, filters: Filters, caller: Caller, request: Claim
@@ -78,17 +81,17 @@ class CandidateTasks(Struct):
         """Return the next tasks, searching past the suspects that this worker may not take."""
         depth = limit = tasks_wanted(request)
         demand = self._demand(caller, request, limit)
-        found = self._first(queue, filters, limit, demand)
-        while any(map(_LAPSE, found)):
+        ready = self._first(queue, filters, limit, demand)
+        while any(map(_LAPSE, ready)):
             suspects = self.suspects = self.suspects or _Suspects(self.tx)
-            fitting = (task for task in found if not task.lapse or suspects.admit(request.worker, task))
+            fitting = (task for task in ready if not task.lapse or suspects.admit(request.worker, task))
             admitted = list(islice(fitting, limit))
-            if len(admitted) == limit or len(found) < depth or depth >= SUSPECTS_SKIPPED_MAX:
+            if len(admitted) == limit or len(ready) < depth or depth >= SUSPECTS_SKIPPED_MAX:
                 self.has_skipped_suspects |= not admitted
                 return admitted
             depth = min(16 * depth, SUSPECTS_SKIPPED_MAX)
-            found = self._first(queue, filters, depth, max(depth, demand))
-        return found[:limit]
+            ready = self._first(queue, filters, depth, max(depth, demand))
+        return ready[:limit]
 
     def _first(self, queue: QueueRow, filters: Filters, limit: int, demand: int) -> list[TaskRow]:
         if queue.limited or filters.addresses:
@@ -111,11 +114,11 @@ class CandidateTasks(Struct):
         """Return True if ready tasks were skipped because another transaction has locked them."""
         taken = json_text(sorted(self.taken | self.capacity.own_tasks(queue, filters)))
         if filters.has_all_lanes:
-            found = self.tx.one("passed_over", queue=queue.queue, taken=taken)
+            was_skipped = self.tx.one("passed_over", queue=queue.queue, taken=taken)
         else:
             lanes = filters.lanes(self.tx, queue.queue)
-            found = self.tx.one("passed_over_in_lanes", lanes=lanes, taken=taken)
-        return bool(found.value)
+            was_skipped = self.tx.one("passed_over_in_lanes", lanes=lanes, taken=taken)
+        return bool(was_skipped.value)
 
     def _demand(self, caller: Caller, request: Claim, limit: int) -> int:
         """Return how many tasks to prefetch for `request`.
@@ -135,14 +138,14 @@ class CandidateTasks(Struct):
         self, queue: QueueRow, filters: Filters, limit: int, demand: int
     ) -> list[TaskRow]:
         single = len(self.requests) == 1 and limit == 1
-        found = self.capacity.first(queue, filters, limit, demand, self.taken, single=single)
-        if found and isinstance(found[0], GroupedRow):  # the fast path reads the brief with the task
-            brief = briefs.read(found[0])
+        startable = self.capacity.first(queue, filters, limit, demand, self.taken, single=single)
+        if startable and isinstance(startable[0], GroupedRow):  # the fast path reads the brief with the task
+            brief = briefs.read(startable[0])
             if brief is not None:
-                self.intact_briefs[found[0].serial] = brief
-        elif unread := [task for task in found if task.serial not in self.intact_briefs]:
+                self.intact_briefs[startable[0].serial] = brief
+        elif unread := [task for task in startable if task.serial not in self.intact_briefs]:
             self.intact_briefs |= briefs.each_intact(self.tx, unread)
-        return found
+        return startable
 
     def _read(self, scan: Scan, count: int) -> None:
         """Read up to `count + len(self.taken)` ready tasks from the database.
@@ -153,13 +156,13 @@ class CandidateTasks(Struct):
         queue, filters = scan
         limit = count + len(self.taken)
         if filters.has_all_lanes:
-            found = self.tx.all("next_ready", queue=queue, limit=limit)
+            ready = self.tx.all("next_ready", queue=queue, limit=limit)
         else:
             lanes = filters.lanes(self.tx, queue)
-            found = self.tx.all("next_ready_in_lanes", lanes=lanes, limit=limit)
-        self._scans[scan] = deque(found), len(found) < limit
-        if found:
-            self.intact_briefs |= briefs.each_intact(self.tx, found)
+            ready = self.tx.all("next_ready_in_lanes", lanes=lanes, limit=limit)
+        self._scans[scan] = deque(ready), len(ready) < limit
+        if ready:
+            self.intact_briefs |= briefs.each_intact(self.tx, ready)
 
 
 class LimitCapacity(Struct):
@@ -244,24 +247,26 @@ class LimitCapacity(Struct):
 
 
 def _without_python_tasks(
-    tx: Transaction, queue: QueueRow, filters: Filters, found: Sequence[TaskRow]
+    tx: Transaction, queue: QueueRow, filters: Filters, ready: Sequence[TaskRow]
 ) -> Filters | None:
-    """Return `filters` without the kinds of the Python tasks in `found`, or None if there are none."""
-    rows = tx.all("with_python_history", serials=json_text([task.serial for task in found])) if found else []
+    """Return `filters` without the kinds of the Python tasks in `ready`, or None if there are none."""
+    rows = tx.all("with_python_history", serials=json_text([task.serial for task in ready])) if ready else []
     if not rows:
         return None
     serials = {row.value for row in rows}
-    functions = {task.kind for task in found if task.serial in serials}
+    python_kinds = {task.kind for task in ready if task.serial in serials}
     if filters.kinds is None:
         kinds = {lane.kind for lane in tx.all("lanes_of_queue", queue=queue.queue)}
     else:
         kinds = msgspec.json.decode(filters.kinds, type=set[str])
-    return replace(filters, kinds=json_text(sorted(kinds - functions)))
+    return replace(filters, kinds=json_text(sorted(kinds - python_kinds)))
 
 
 class _Suspect(Struct, frozen=True):
+    """What decides whether a task that has lost a lease may share a worker with other such tasks."""
+
     crashes: int
-    is_last_chance: bool
+    is_last_chance: bool  # one more crash would dead-letter it
     has_outlived: bool  # it has run twice as long as the lease that it lost
 
 
@@ -269,6 +274,7 @@ class _Suspects(Struct):
     """Decides which suspects each worker may take, for all the claims in one transaction."""
 
     tx: Transaction
+    # By worker: how many tasks it runs concurrently (its slots), and its suspects by serial.
     _workers: dict[str, tuple[int | None, dict[int, _Suspect]]] = field(default_factory=dict)
 
     def admit(self, worker: str, task: TaskRow) -> bool:
@@ -278,19 +284,19 @@ class _Suspects(Struct):
             rows = self.tx.all("suspects_of_worker", worker=worker, now=self.tx.now) if slots else []
             self._workers[worker] = slots, {row.serial: self._suspect(row) for row in rows}
         slots, held = self._workers[worker]
-        new = self._suspect(task)
-        if not slots or not new.crashes or task.serial in held:
+        candidate = self._suspect(task)
+        if not slots or not candidate.crashes or task.serial in held:
             return True
         others = [
-            each
-            for each in held.values()
-            if each.crashes and (new.is_last_chance or each.is_last_chance or not each.has_outlived)
+            other
+            for other in held.values()
+            if other.crashes and (candidate.is_last_chance or other.is_last_chance or not other.has_outlived)
         ]
-        divisor = SUSPECT_SLOT_DIVISORS.get(new.crashes, slots)
-        is_full = new.is_last_chance or len(others) * divisor >= slots
-        if any(is_full or each.is_last_chance or each.crashes != new.crashes for each in others):
+        divisor = SUSPECT_SLOT_DIVISORS.get(candidate.crashes, slots)
+        is_full = candidate.is_last_chance or len(others) * divisor >= slots
+        if any(is_full or other.is_last_chance or other.crashes != candidate.crashes for other in others):
             return False
-        held[task.serial] = new
+        held[task.serial] = candidate
         return True
 
     def _suspect(self, task: TaskRow | HeldSuspect) -> _Suspect:

@@ -4,6 +4,10 @@ Tasks with the same priority and requirements form a *task group*, and are check
 is *closed*: it is put on the wait list of the resource that it needs, and is skipped when workers claim
 tasks. The group is *reopened* when the resource has capacity again.
 
+A *lane* holds a queue's tasks of one kind and effect class. A task's `uses` column lists its resources, each
+with a *mark* for its access mode (see `limits/resources.py`). An *addressed* task is meant for one agent. A
+*rank* is a task's sort key in its queue. The key `("", name)` identifies the limit of the resource `name`.
+
 Why: docs/decisions/limits.md
 """
 
@@ -121,6 +125,7 @@ def first_start(tx: Transaction, queue: QueueRow, filters: Filters) -> Start | N
 
 
 def _start(tx: Transaction, queue: QueueRow, task: GroupedRow) -> Start | None:
+    """Plan the start of a grouped task. Return None if one of its resources is blocked or not loaded."""
     assert task.uses is not None
     rules = Rules(tx, queue.queue)
     now = tx.now
@@ -136,9 +141,9 @@ def _start(tx: Transaction, queue: QueueRow, task: GroupedRow) -> Start | None:
     for mark, name in marked:
         usage = usages[name]
         usage.start(mark, now)
-        if at := usage.opens_at(mark, now):
+        if opens_at := usage.opens_at(mark, now):
             held = name
-            usage.recheck_at(at)
+            usage.recheck_at(opens_at)
     return Start(task, GroupUpdate(task.task_group, now, held), [usage.used() for usage in usages.values()])
 
 
@@ -249,12 +254,12 @@ class StartableTasks:
                 depth = wanted + len(taken) if scan is None else 4 * scan.depth
                 needed = wanted + len(taken) + (4 * len(scan.own) if scan else 0)
                 scan = self._scans[filters] = self._scan(filters, depth, needed)
-            found, whole = self._fitting(scan, limit, taken)
+            chosen, is_complete = self._fitting(scan, limit, taken)
             scans += 1
-            if len(found) == limit or whole or (found and scans >= _SCANS_MAX and not scan.own):
+            if len(chosen) == limit or is_complete or (chosen and scans >= _SCANS_MAX and not scan.own):
                 break
-        self._reopen_more(filters, found[-1].priority if found else -PRIORITY_MAX - 1)
-        return found
+        self._reopen_more(filters, chosen[-1].priority if chosen else -PRIORITY_MAX - 1)
+        return chosen
 
     def admits(self, task: TaskRow) -> bool:
         """Return True if the limits still allow `task` to start.
@@ -366,7 +371,7 @@ class StartableTasks:
         A group is a set of tasks that need the same resources. Groups that just had a task claimed are also
         moved to the back of the round-robin order.
         """
-        marks = []
+        updates = []
         lined_up = []
         for number, group in sorted(self._groups.items()):
             hold = self._capacity.hold(group)
@@ -380,11 +385,11 @@ class StartableTasks:
                 else:
                     lined_up.append(GroupUpdate(number, None, hold.key))
             if number in self._served:
-                marks.append(GroupUpdate(number, self._tx.now, held))
+                updates.append(GroupUpdate(number, self._tx.now, held))
             elif held is not None or group.head is None:
-                marks.append(GroupUpdate(number, None, held))
-        if marks:
-            self._tx.save_all("mark_group", marks)
+                updates.append(GroupUpdate(number, None, held))
+        if updates:
+            self._tx.save_all("mark_group", updates)
         if lined_up:
             self._tx.save_any("line_up_group", lined_up)
 
@@ -475,24 +480,24 @@ class StartableTasks:
         if addressed := resources.ready_for_recipients(tx, queue, lanes, filters.addresses, depth):
             ungrouped = sorted(ungrouped + addressed, key=reservations.rank)[:depth]
         groups = self._free_groups(lanes, depth)
-        floors = [found[-1].priority for found in (ungrouped, groups) if len(found) >= depth]
+        floors = [rows[-1].priority for rows in (ungrouped, groups) if len(rows) >= depth]
         # If there are enough groups, those with the lowest priority take turns, one task each.
         deep = [group for group in groups if len(groups) < depth or group.priority > groups[-1].priority]
         grouped: list[TaskRow] = []
         cut: list[TaskRow] = []
-        for subset, each in ((deep, needed), (groups[len(deep) :], 1)):
+        for subset, per_group in ((deep, needed), (groups[len(deep) :], 1)):
             if subset:
                 numbers = json_text([group.task_group for group in subset])
-                tasks: list[TaskRow] = tx.all("first_in_groups", groups=numbers, limit=each)
+                tasks: list[TaskRow] = tx.all("first_in_groups", groups=numbers, limit=per_group)
                 read = Counter(map(self._group_number, tasks))
                 last = {self._group_number(task): task for task in tasks}
-                cut += [task for number, task in last.items() if read[number] == each]
+                cut += [task for number, task in last.items() if read[number] == per_group]
                 grouped += tasks
         if addressed:
             ungrouped = self._with_usage_loaded(ungrouped)
         ordered = _merged(ungrouped, self._round_robin(grouped))
-        own = filters.own_among(tx, ordered)
-        return Scan(ordered, depth, not floors, cut, max(floors, default=-PRIORITY_MAX), own)
+        sent_by_claimer = filters.own_among(tx, ordered)
+        return Scan(ordered, depth, not floors, cut, max(floors, default=-PRIORITY_MAX), sent_by_claimer)
 
     def _with_usage_loaded(self, tasks: list[TaskRow]) -> list[TaskRow]:
         """Load the resources of tasks that are in no group. Omit those whose rows are locked elsewhere."""
@@ -624,19 +629,19 @@ class StartableTasks:
         Return `(tasks, complete)`. `complete` is False if reading more of the queue might find more tasks.
         """
         tried: dict[Target, Usage] = {}
-        found: list[TaskRow] = []
+        fitting: list[TaskRow] = []
         for task in scan.tasks:
-            if len(found) == limit:
+            if len(fitting) == limit:
                 break
             if task.serial not in taken and task.serial not in scan.own and self._may_start(task, tried):
                 higher = (last for last in scan.cut if last.priority > task.priority)
                 if task.priority < scan.floor or any(self._may_start(last, tried) for last in higher):
-                    return found, False  # an unread task may have a higher priority
+                    return fitting, False  # an unread task may have a higher priority
                 self._start(task, tried)
-                found.append(task)
+                fitting.append(task)
         if self._capacity.opens_at([(TOGETHER, QUEUE)], tried):
-            return found, True
-        return found, scan.whole and not any(self._may_start(task, tried) for task in scan.cut)
+            return fitting, True
+        return fitting, scan.whole and not any(self._may_start(task, tried) for task in scan.cut)
 
     def _may_start(self, task: TaskRow, tried: dict[Target, Usage]) -> bool:
         if self._capacity.opens_at(self._targets(task), tried):
@@ -648,8 +653,10 @@ class StartableTasks:
 
         Each entry is `(access mode, (task kind, resource))`. An empty kind or resource means "any".
         """
-        own = [(TOGETHER, target) for target in (QUEUE, (task.kind, "")) if target in self._capacity.usages]
-        return own + used_by(task.uses or "[]")
+        of_queue_and_kind = [
+            (TOGETHER, target) for target in (QUEUE, (task.kind, "")) if target in self._capacity.usages
+        ]
+        return of_queue_and_kind + used_by(task.uses or "[]")
 
     def _start(self, task: TaskRow, usages: dict[Target, Usage]) -> None:
         for mark, target in self._targets(task):
@@ -705,6 +712,7 @@ class StartableTasks:
 
 
 def _group_of_one(task: TaskRow) -> GroupRow:
+    """Wrap a task in a group row that is not stored, so that it can be checked like a group."""
     return GroupRow(0, task.lane, task.priority, task.uses or "[]", 0, reservations.rank(task))
 
 
@@ -716,8 +724,8 @@ def _merged(ungrouped: list[TaskRow], grouped: list[TaskRow]) -> list[TaskRow]:
     right = deque(grouped)
     merged = []
     while left and right:
-        first = (-left[0].priority, left[0].created_at) < (-right[0].priority, right[0].created_at)
-        merged.append((left if first else right).popleft())
+        is_left_first = (-left[0].priority, left[0].created_at) < (-right[0].priority, right[0].created_at)
+        merged.append((left if is_left_first else right).popleft())
     return [*merged, *left, *right]
 
 

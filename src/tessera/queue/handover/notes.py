@@ -1,4 +1,8 @@
-"""Operations on the texts that are left for workers: notes, and the instructions of a queue."""
+"""Operations on the texts that are left for workers: notes, and the instructions of a queue.
+
+A *handover* is what a worker receives with a task besides its input. `lifecycle/handover.py` builds it from
+these texts, and converts their rows to API models.
+"""
 
 from __future__ import annotations
 
@@ -87,8 +91,10 @@ def notes(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNotes)
     queues = tasks.queue_filter(tx, caller, request.queue)
     if request.note_id:
         rows = tx.all("notes_page", after=_number(tx, request.note_id, queues) - 1, limit=1)
-        found = [handover.note(row) for row in rows if row.note_id == request.note_id]
-        return Notes([each for each in found if request.task_id in (None, each.task_id)], None)
+        matching = [handover.note(row) for row in rows if row.note_id == request.note_id]
+        return Notes(
+            [candidate for candidate in matching if request.task_id in (None, candidate.task_id)], None
+        )
     last = _number(tx, request.after, queues) if request.after else 0
     paging = dict(after=last, limit=request.limit + 1)
     if request.task_id is not None:
@@ -137,7 +143,8 @@ def instructions(
 
 
 def _number(tx: Transaction, note_id: str, queues: str | None) -> int:
-    found = tx.one("note_numbered", note_id=note_id, queues=queues)
-    if found is None:
+    """Return a note's row number, which is its position for paging. `queues` is a JSON array, or None."""
+    row = tx.one("note_numbered", note_id=note_id, queues=queues)
+    if row is None:
         raise NotFound("the note does not exist")
-    return int(found.value)
+    return int(row.value)

@@ -1,7 +1,10 @@
 """Operations that summarize tasks.
 
-`overview` lists the summaries. `handover` returns what a task's next worker receives. With `sent_tasks` and
-`mark_sent_tasks`, a sender follows its tasks until it has read how they ended.
+`overview` lists the summaries. `handover` returns the instructions, notes and questions that a task's next
+worker receives. A *sender* is an agent that has enqueued tasks under its name. With `sent_tasks` and
+`mark_sent_tasks`, it follows them until it has read how they ended.
+
+A task's *serial* is its row number, and its *brief* is its input.
 
 Why: docs/decisions/limits.md#a-recipient-is-a-hidden-resource
 """
@@ -54,8 +57,8 @@ def handover(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef
     task = tasks.get_task(tx, caller, request.task_id)
     queue = tasks.queue_of(tx, task)
     require_queue_access(caller, queue.name)
-    found = task_handover.of_task(tx, queue, task, task_handover.all_instructions(tx, queue, task.kind))
-    return found if tasks.shows_brief(caller, task) else replace(found, title=task.kind)
+    context = task_handover.of_task(tx, queue, task, task_handover.all_instructions(tx, queue, task.kind))
+    return context if tasks.shows_brief(caller, task) else replace(context, title=task.kind)
 
 
 def overview(tx: Transaction, runtime: Runtime, caller: Caller, request: ListOverview) -> Overview:
@@ -110,8 +113,8 @@ def mark_sent_tasks(
 
     Other tasks are skipped, including those that no longer exist.
     """
-    found = tasks.tasks_by_id(tx, request.task_ids).values()
-    visible = [task for task in found if tasks.is_visible(tx, caller, task)]
+    named = tasks.tasks_by_id(tx, request.task_ids).values()
+    visible = [task for task in named if tasks.is_visible(tx, caller, task)]
     for task in visible:
         require_task_access(caller, tasks.queue_of(tx, task).name, task.kind)
     sent = [task for task in visible if label_text.value_of(task.labels, SENDER)]
@@ -176,10 +179,10 @@ def _sent_summaries(
     }
     titles = task_handover.titles_of(tx, serials)
     waits = wait_reasons(tx, list(rows.values()))
-    asked: dict[int, OverviewRow | FamilyQuestion] = dict(details)
+    open_questions: dict[int, OverviewRow | FamilyQuestion] = dict(details)
     if parents := [serial for serial in serials if waits.get(serial) == "children"]:
-        found = tx.all("family_questions", serials=json_text(parents), now=tx.now, **access)
-        asked |= {row.serial: row for row in found}
+        of_descendants = tx.all("family_questions", serials=json_text(parents), now=tx.now, **access)
+        open_questions |= {row.serial: row for row in of_descendants}
     return [
         SentTask(
             task_id=task.task_id,
@@ -191,8 +194,8 @@ def _sent_summaries(
             wait_reason=waits.get(serial),
             worker=task.worker or details[serial].last_worker,
             since=rfc3339(task.claimed_at or task.updated_at),
-            question_id=None if task.state in ENDED else asked[serial].question_id,
-            question=None if task.state in ENDED else asked[serial].question,
+            question_id=None if task.state in ENDED else open_questions[serial].question_id,
+            question=None if task.state in ENDED else open_questions[serial].question,
             reason=_reason(task),
         )
         for serial, task in sorted(rows.items())

@@ -1,4 +1,9 @@
-"""Operations that ask, answer and list questions about tasks."""
+"""Operations that ask, answer and list questions about tasks.
+
+A worker either asks while it keeps its lease, or *parks* its task: it ends the lease, and the answer resumes
+the task. A question with a `wait_key` was asked by a durable task, which can wait for several things
+together. Tessera's own questions, such as those for more budget, have a `purpose`, and can be withdrawn.
+"""
 
 from __future__ import annotations
 
@@ -38,11 +43,11 @@ def ask(tx: Transaction, runtime: Runtime, caller: Caller, request: AskQuestion)
     newest = tx.all(
         "question_numbers_of_task", serials=json_text([task.serial]), limit=QUESTIONS_WITH_LEASE_MAX
     )
-    for known in handover.question_rows(tx, [row.value for row in newest]):
-        if (known.wait_key, known.fencing_token, known.answered_at) == (None, request.fencing_token, None):
-            asked = handover.question(known, tx.now)
-            if (asked.question, asked.purpose, asked.subject) == (request.question, purpose, subject):
-                return asked
+    for stored in handover.question_rows(tx, [row.value for row in newest]):
+        if (stored.wait_key, stored.fencing_token, stored.answered_at) == (None, request.fencing_token, None):
+            earlier = handover.question(stored, tx.now)
+            if (earlier.question, earlier.purpose, earlier.subject) == (request.question, purpose, subject):
+                return earlier
     question_id = runtime.new_id("q_")
     runtime.crash_point("ask.read")
 
@@ -170,8 +175,8 @@ def questions(tx: Transaction, runtime: Runtime, caller: Caller, request: ListQu
         numbers = tx.all("question_numbers_page_of", queues=queues, **paging)
     else:
         numbers = tx.all("question_numbers_page", **paging)
-    found = handover.questions(tx, [row.value for row in numbers])
-    page, after = page_of(found, request.limit, "question_id")
+    listed = handover.questions(tx, [row.value for row in numbers])
+    page, after = page_of(listed, request.limit, "question_id")
     return Questions(list(page), after)
 
 

@@ -1,4 +1,4 @@
-"""Row types returned by the statements in `statements.sql`."""
+"""Row types for task summaries, returned by the statements in `statements.sql`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ class OverviewRow(Row, frozen=True):
     fencing_token: int | None
     line: str | None
     fraction: float | None
-    told_at: int | None
+    told_at: int | None  # when the worker reported the progress in `line` and `fraction`
     note: str | None
     note_kind: str | None
     question: str | None

@@ -1,10 +1,12 @@
 """Move committed tasks from the inbox to their queues, in order.
 
-Each task was valid when the application inserted it, but another one may have taken its id since then. Its
-unique key and its dependencies are checked only now.
+The *inbox* is a PostgreSQL table into which an application inserts tasks in its own transactions. Each task
+was valid when it was inserted, but another one may have taken its id since then. Its unique key and its
+dependencies are checked only now.
 
-A task that cannot be enqueued is replaced by a *substitute*: the same call, which never starts. A second pass
-fails or cancels the substitute, so that the problem appears wherever users look for the task.
+A task that cannot be enqueued is replaced by a *substitute*: a task with the same kind and input, which never
+starts. A second pass fails or cancels the substitute, so that the problem appears wherever users look for the
+task. A row's `action` says which pass comes next.
 
 Why: docs/decisions/postgres.md#applications-enqueue-through-an-inbox
 """
@@ -56,10 +58,11 @@ def deliver(tx: Transaction, runtime: Runtime, last: int) -> None:
     """Deliver the rows up to the number `last`. A busy application may never stop adding later ones."""
     first = tx.one("inbox_start").value
     if first is not None and first <= last:
-        raise Overdue(_deliver_page)
+        raise Overdue(_deliver_page)  # the engine delivers a page, and then calls this function again
 
 
 def _deliver_page(tx: Transaction, runtime: Runtime) -> int:
+    """Process the first rows that have the same action and API key, and return their number."""
     page: list[InboxRow] = tx.all("inbox_page", limit=_PAGE_ROWS, bytes=BATCH_BYTES_MAX)
     rows = list(takewhile(lambda row: _ACTION_AND_KEY(row) == _ACTION_AND_KEY(page[0]), page))
     if not rows:  # another process was faster
@@ -128,21 +131,24 @@ def _plan_tasks(
         *planned.tasks,
         *tasks.numbered(tx, (task.serial for task in stored.values())).values(),
     ]
-    calls = {task.task_id: (task.kind, label_text.decode(task.labels)) for task in holders}
+    kinds_and_labels = {task.task_id: (task.kind, label_text.decode(task.labels)) for task in holders}
     for index, (row, spec) in enumerate(specs.items()):
-        call = spec.kind, enqueue.labels_of(spec)
+        kind_and_labels = spec.kind, enqueue.labels_of(spec)
         if index in errors:
             rejected.append(_failed(row, errors[index]))
         elif planned.task_ids[index] != row.task_id:
             problem = lineages.duplicate_reason(planned.task_ids[index])
             rejected.append(replace(row, action=CANCEL, problem=problem))
-        elif index in planned.other_briefs or calls.get(row.task_id, call) != call:
+        elif (
+            index in planned.other_briefs
+            or kinds_and_labels.get(row.task_id, kind_and_labels) != kind_and_labels
+        ):
             rejected.append(
                 _failed(row, "its id belongs to another function, other arguments or other labels")
             )
     if not rejected:
         return planned, {}
-    taken = {*calls, *removed_tasks.named(tx, {row.task_id for row in rejected})}
+    taken = {*kinds_and_labels, *removed_tasks.named(tx, {row.task_id for row in rejected})}
     return _with_substitutes(tx, runtime, planned, _with_free_ids(runtime, rejected, taken))
 
 
@@ -159,6 +165,7 @@ def _failed(row: InboxRow, detail: str) -> InboxRow:
 
 
 def _with_free_ids(runtime: Runtime, rows: Sequence[InboxRow], taken: set[str]) -> list[InboxRow]:
+    """Give a new task id to each row whose id is taken."""
     renamed = []
     for row in rows:
         renamed.append(replace(row, task_id=runtime.new_id("t_")) if row.task_id in taken else row)
@@ -178,14 +185,14 @@ def _with_substitutes(
             specs.append(
                 replace(spec, task_id=row.task_id, delay_seconds=DELAY_SECONDS_MAX, cancel_after_seconds=0)
             )
-    more = enqueue.plan(tx, runtime, OWNER, specs, errors={})
+    substitutes = enqueue.plan(tx, runtime, OWNER, specs, errors={})
     planned = replace(
         accepted,
-        tasks=accepted.tasks + more.tasks,
-        lanes=sorted({*accepted.lanes, *more.lanes}),
-        missing_checks=sorted({*accepted.missing_checks, *more.missing_checks}),
+        tasks=accepted.tasks + substitutes.tasks,
+        lanes=sorted({*accepted.lanes, *substitutes.lanes}),
+        missing_checks=sorted({*accepted.missing_checks, *substitutes.missing_checks}),
     )
-    substituted = {task.task_id for task in more.tasks}
+    substituted = {task.task_id for task in substitutes.tasks}
     rows = (row if row.task_id in substituted else replace(row, action=None) for row in rejected)
     return planned, {row.number: row for row in rows}
 
@@ -226,7 +233,7 @@ def _publish(tx: Transaction, runtime: Runtime, key: str, version: dict[str, Any
         record = get_record(tx, runtime, OWNER, RecordRef(store=APP_SIGNATURES, key=key))
         versions = msgspec.json.decode(record.value, type=list[dict[str, Any]])
         revision = record.version
-    if any(each.get("digest") == version.get("digest") for each in versions):
+    if any(published.get("digest") == version.get("digest") for published in versions):
         return False
     value = Raw(msgspec.json.encode([*versions, version]))
     put_record(tx, runtime, OWNER, PutRecord(APP_SIGNATURES, key, value, revision))

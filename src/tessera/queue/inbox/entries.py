@@ -150,7 +150,9 @@ def existing(snapshot: StoreSnapshot, spec: TaskSpec) -> ExistingTask | None:
 
 def entry(snapshot: StoreSnapshot, runtime: Runtime, caller: Caller, spec: TaskSpec) -> Entry:
     """Return the row for a new task."""
-    depends_on = [_dependency(snapshot, caller, *each) for each in enumerate(spec.depends_on)]
+    depends_on = [
+        _dependency(snapshot, caller, index, task_id) for index, task_id in enumerate(spec.depends_on)
+    ]
     stored = replace(spec, depends_on=[*dict.fromkeys(depends_on)])
     return Entry(
         task_id=spec.task_id or runtime.new_id("t_"),
@@ -169,6 +171,7 @@ def _dependency(snapshot: StoreSnapshot, caller: Caller, index: int, task_id: st
         raise NotFound(f"depends_on[{index}]: the task does not exist: enqueue it first")
     if not grants.sees_queue(caller, task.queue.name):
         raise Forbidden(enqueue.HIDDEN_DEPENDENCY)
-    # A duplicate stands for its survivor, unless a key's access to that task is unknown here.
+    # A task that was cancelled as a duplicate is replaced by the one that was kept. That is skipped for an
+    # API key that is restricted to some queues, because its access to the kept task is unknown here.
     survivor_id = lineages.survivor_id(task.cancel_reason)
     return survivor_id if survivor_id and caller.queues is None else task_id

@@ -1,4 +1,4 @@
-"""The row types of the inbox."""
+"""The row type of the inbox: the table into which applications insert tasks in their own transactions."""
 
 from __future__ import annotations
 
@@ -13,5 +13,5 @@ class InboxRow(Row, frozen=True):
     payload: str
     key_id: str | None
     created_at: int
-    action: str | None
-    problem: str | None
+    action: str | None  # what `delivery.py` does next: "enqueue", "fail" or "cancel"; None for nothing
+    problem: str | None  # why the task cannot be enqueued, or what must be created first

@@ -1,17 +1,18 @@
-"""Apply the consequences of a task's end.
+"""Apply the consequences of a task's end to the tasks that are related to it.
 
 - Its parent and its dependents (the *waiters*) stop waiting for it.
-- Its unfinished descendants are cancelled, and so are the *parts* of it that its agent has delegated.
+- Its unfinished descendants are cancelled. A cancelled task also takes its *parts* with it: the separate
+  tasks that its agent has delegated, which name it in a label.
 
 A transaction must finish all reads before its first write, so this takes two calls. Use `plan` and `write`
-for tasks that become done or dead, and `plan_cancellation` and `write_cancellation` to cancel tasks.
+for tasks that become done or dead (failed for good), and `plan_cancellation` and `write_cancellation` to
+cancel tasks. A task's *serial* is its row number, and a *model job* is the record of one of its LLM calls.
 
 A durable task that is cancelled, or dies of crashes, ends immediately, so its `finally` blocks run in a
 separate *clean-up task*. That task gets a copy of the recorded steps, followed by a step that tells the
 worker how the task has ended.
 
 Why: docs/decisions/team.md#the-store-cancels-delegated-parts
-
 Why: docs/decisions/waits.md#clean-up-is-a-separate-task
 """
 
@@ -55,7 +56,7 @@ class Waiter(Struct, frozen=True):
     task: TaskRow
     children: int
     dependencies: int
-    wakes: bool | None = None  # for a suspended task: whether the groups that it waits for have ended
+    wakes: bool | None = None  # for a suspended durable task: whether this ends its wait
     ended: str | None = None  # for a suspended task: the serials of all finishing tasks, as JSON
     inherits: tuple[str, ...] = ()  # the ids of the dependencies that it takes over from cancelled tasks
     blocker: blocked_tasks.Blocker | None = None  # set if it needs one of them, which has failed
@@ -68,10 +69,10 @@ class Cancellation(Struct, frozen=True):
     """
 
     waiters: list[Waiter] = []
-    roots: list[TaskRow] = []
-    under: dict[int, list[Descendant]] = {}  # descendants by the root's serial
+    roots: list[TaskRow] = []  # the tasks that the caller asked to cancel
+    under: dict[int, list[Descendant]] = {}  # each root's unfinished descendants, by the root's serial
     branches: dict[Cause, list[Descendant]] = {}  # delegated parts, and the descendants of ended tasks
-    family: dict[int, TaskRow | Descendant] = {}  # all of these by serial
+    family: dict[int, TaskRow | Descendant] = {}  # everything in the three fields above, by serial
     running: dict[int, int] = {}  # number of running model jobs by task serial
     cleanups: dict[int, Cleanup] = {}  # by the cancelled task's serial
     reasons: dict[str, str] = {}  # by id, for roots that have their own; their descendants share it
@@ -94,41 +95,43 @@ def plan(tx: Transaction, changed: Sequence[TaskRow], *, stops_jobs: bool = Fals
     ]
     if not ended:
         return NONE
-    rows = {row.serial: row for row in changed}
+    changed_rows = {row.serial: row for row in changed}
     descendants = [
         ((parent.task_id, PARENT_ENDED), task)
         for parent in ended
         if parent.pending_children
         for task in tx.all("unfinished_under", serial=parent.serial)
     ]
-    orphans: dict[int, TaskRow | Descendant] = {}
-    branches = _add_branches(tx, orphans, descendants, rows)
-    awaited = [row.serial for row in ended] + [task.serial for task in orphans.values() if task.dependents]
+    to_cancel: dict[int, TaskRow | Descendant] = {}
+    branches = _add_branches(tx, to_cancel, descendants, changed_rows)
+    awaited = [row.serial for row in ended] + [task.serial for task in to_cancel.values() if task.dependents]
     waiters = []
     for waiter in _waiters_of(tx, awaited):
-        task = rows.get(waiter.task.serial, waiter.task)
-        if task.state not in ENDED and task.serial not in orphans:
+        task = changed_rows.get(waiter.task.serial, waiter.task)
+        if task.state not in ENDED and task.serial not in to_cancel:
             waiters.append(replace(waiter, task=task))
     if waiters:
         failed = {row.serial: row.state for row in ended if row.state in FAILED}
-        waiters = _with_blockers(tx, waiters, failed | dict.fromkeys(orphans, CANCELLED))
-    if not orphans:
+        waiters = _with_blockers(tx, waiters, failed | dict.fromkeys(to_cancel, CANCELLED))
+    if not to_cancel:
         return Cancellation(waiters)
-    running = stored_jobs.running(tx, [serial for serial in orphans if not (stops_jobs and serial in rows)])
+    running = stored_jobs.running(
+        tx, [serial for serial in to_cancel if not (stops_jobs and serial in changed_rows)]
+    )
     return Cancellation(
         waiters,
         branches=branches,
-        family=orphans,
+        family=to_cancel,
         running=running,
-        cleanups=_plan_cleanups(tx, orphans),
-        locks=held_locks.plan(tx, orphans.values()),
+        cleanups=_plan_cleanups(tx, to_cancel),
+        locks=held_locks.plan(tx, to_cancel.values()),
     )
 
 
 def write(tx: Transaction, planned: Cancellation) -> None:
     """Cancel the unfinished descendants and their parts, and unblock the waiting tasks."""
     if planned.family:
-        write_cancellation(tx, planned, PARENT_ENDED, None)
+        write_cancellation(tx, planned, PARENT_ENDED, key_id=None)
     elif planned.waiters:
         release_waiters(tx, planned.waiters)
 
@@ -139,31 +142,31 @@ def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
     If `rows` contains both a task and its descendant, only the ancestor goes into the plan's `roots`. The
     descendant is cancelled along with it.
     """
-    under = {
+    descendants_by_root = {
         row.serial: tx.all("unfinished_under", serial=row.serial) if row.children else [] for row in rows
     }
-    below = {task.serial for descendants in under.values() for task in descendants}
-    roots = [row for row in rows if row.serial not in below]
+    descendant_serials = {task.serial for descendants in descendants_by_root.values() for task in descendants}
+    roots = [row for row in rows if row.serial not in descendant_serials]
     family: dict[int, TaskRow | Descendant] = {
-        task.serial: task for row in roots for task in (row, *under[row.serial])
+        task.serial: task for row in roots for task in (row, *descendants_by_root[row.serial])
     }
-    branches = _add_branches(tx, family, _parts_of(tx, family.values()), {})
+    branches = _add_branches(tx, family, _parts_of(tx, family.values()), changed={})
     # Skip needless lookups: a descendant's parent is cancelled too, a part has none, and a task that was
     # never leased has no model jobs.
-    named = [row.serial for row in roots]
-    awaited = sorted({*named, *(task.serial for task in family.values() if task.dependents)})
-    ever_leased = sorted({*named, *(task.serial for task in family.values() if task.fencing_token)})
-    waiters = [task for task in _waiters_of(tx, awaited) if task.task.serial not in family]
+    root_serials = [row.serial for row in roots]
+    awaited = sorted({*root_serials, *(task.serial for task in family.values() if task.dependents)})
+    ever_leased = sorted({*root_serials, *(task.serial for task in family.values() if task.fencing_token)})
+    waiters = [waiter for waiter in _waiters_of(tx, awaited) if waiter.task.serial not in family]
     if waiters and any(row.pending_deps for row in roots):
-        waiters = _with_inherited_dependencies(tx, waiters, named)
+        waiters = _with_inherited_dependencies(tx, waiters, root_serials)
     return Cancellation(
-        _with_blockers(tx, waiters, dict.fromkeys(awaited, CANCELLED)),
-        roots,
-        under,
-        branches,
-        family,
-        stored_jobs.running(tx, ever_leased),
-        _plan_cleanups(tx, family),
+        waiters=_with_blockers(tx, waiters, dict.fromkeys(awaited, CANCELLED)),
+        roots=roots,
+        under=descendants_by_root,
+        branches=branches,
+        family=family,
+        running=stored_jobs.running(tx, ever_leased),
+        cleanups=_plan_cleanups(tx, family),
         locks=held_locks.plan(tx, family.values()),
     )
 
@@ -175,11 +178,12 @@ def write_cancellation(
     reasons: dict[int, str] = {}  # by serial
     for row in planned.roots:
         own_reason = reasons[row.serial] = planned.reasons.get(row.task_id, reason)
-        before = structs.replace(row, uses=None) if row.serial in planned.locks else row  # frees nothing
+        # `tasks.move` frees the resources listed in `uses`, so hide them if the task keeps its locks.
+        before = structs.replace(row, uses=None) if row.serial in planned.locks else row
         tasks.move(tx, before, transitions.cancelled(row, tx.now, own_reason), "cancelled", key_id, **data)
         if planned.under[row.serial]:
             descendants = {(row.task_id, own_reason): planned.under[row.serial]}
-            reasons |= _cancel_all(tx, key_id, descendants, {}, planned.locks)
+            reasons |= _cancel_all(tx, key_id, descendants, data={}, keeping_locks=planned.locks)
     if planned.branches:
         reasons |= _cancel_all(tx, key_id, planned.branches, data, planned.locks)
     held_locks.keep(tx, planned.locks.values())
@@ -195,23 +199,25 @@ def _waiters_of(tx: Transaction, serials: list[int]) -> list[Waiter]:
     if not serials:
         return []
     ended = json_text(serials)
-    held: list[HeldBack] = tx.all("awaiting", serials=ended)
-    rows = tasks.numbered(tx, (row.serial for row in held))
-    has_groups = any(row.is_suspended for row in held)
-    woken = {row.value for row in tx.all("woken_by", serials=ended)} if has_groups else ()
+    waiting: list[HeldBack] = tx.all("awaiting", serials=ended)
+    rows = tasks.numbered(tx, (row.serial for row in waiting))
+    has_suspended = any(row.is_suspended for row in waiting)
+    woken = {row.value for row in tx.all("woken_by", serials=ended)} if has_suspended else ()
     return [
         Waiter(rows[row.serial], row.children, row.dependencies, row.serial in woken, ended)
         if row.is_suspended
         else Waiter(rows[row.serial], row.children, row.dependencies)
-        for row in held
+        for row in waiting
     ]
 
 
 def _with_blockers(tx: Transaction, waiters: list[Waiter], failed: dict[int, int]) -> list[Waiter]:
     """Note which of `waiters` need a failing task. `failed` has the new states of those tasks by serial."""
-    blockers = blocked_tasks.blocked_by(tx, (each.task for each in waiters), failed) if failed else {}
+    blockers = blocked_tasks.blocked_by(tx, (waiter.task for waiter in waiters), failed) if failed else {}
     return (
-        [replace(each, blocker=blockers.get(each.task.serial)) for each in waiters] if blockers else waiters
+        [replace(waiter, blocker=blockers.get(waiter.task.serial)) for waiter in waiters]
+        if blockers
+        else waiters
     )
 
 
@@ -227,7 +233,7 @@ def _with_inherited_dependencies(
     inherited: dict[int, list[str]] = {}
     for link in links:
         inherited.setdefault(link.heir, []).append(rows[link.dependency].task_id)
-    return [replace(each, inherits=tuple(inherited.get(each.task.serial, ()))) for each in waiters]
+    return [replace(waiter, inherits=tuple(inherited.get(waiter.task.serial, ()))) for waiter in waiters]
 
 
 def release_waiters(tx: Transaction, waiters: list[Waiter]) -> None:
@@ -239,8 +245,8 @@ def release_waiters(tx: Transaction, waiters: list[Waiter]) -> None:
     for waiter in waiters:
         task = waiter.task
         ended = ended or waiter.ended
-        fewer = waiter.dependencies - len(waiter.inherits)
-        after = transitions.resolved(task, tx.now, waiter.children, fewer, waiter.wakes)
+        ended_dependencies = waiter.dependencies - len(waiter.inherits)
+        after = transitions.resolved(task, tx.now, waiter.children, ended_dependencies, waiter.wakes)
         if waiter.blocker:
             blocked_tasks.park(tx, task, after, waiter.blocker)
         elif after.state == task.state:
@@ -258,34 +264,37 @@ def release_waiters(tx: Transaction, waiters: list[Waiter]) -> None:
 def _add_branches(
     tx: Transaction,
     family: dict[int, TaskRow | Descendant],
-    found: list[tuple[Cause, Descendant]],
+    candidates: list[tuple[Cause, Descendant]],
     changed: Mapping[int, TaskRow],
 ) -> dict[Cause, list[Descendant]]:
-    """Add the tasks in `found` to `family`, then their parts, and so on. Return the added tasks by cause.
+    """Add the `candidates` to `family`, then their parts, and so on. Return the added tasks by cause.
 
     `changed` has the rows that the caller saves before the cancellation, which may end some of the tasks.
     """
     branches: dict[Cause, list[Descendant]] = {}
-    while found:
+    while candidates:
         added = []
-        for cause, task in found:
+        for cause, task in candidates:
             state = changed.get(task.serial, task).state
             if state not in ENDED and task.serial not in family:
                 added.append(structs.replace(task, state=state))
                 family[task.serial] = added[-1]
                 branches.setdefault(cause, []).append(added[-1])
-        found = _parts_of(tx, added)
+        candidates = _parts_of(tx, added)
     return branches
 
 
 def _parts_of(tx: Transaction, cancelled: Collection[TaskRow | Descendant]) -> list[tuple[Cause, Descendant]]:
     """Return the unfinished tasks that were delegated for `cancelled`, and their unfinished descendants."""
-    held = [task for task in cancelled if task.fencing_token]  # only a holder delegates
-    if not held:
+    ever_leased = [task for task in cancelled if task.fencing_token]  # the others had no agent
+    if not ever_leased:
         return []
-    causes = {origin_of(task.task_id): (task.task_id, PART_CANCELLED.format(task.task_id)) for task in held}
-    # A part is newer than its task. A forged label therefore cannot reach a parent that cancels its children.
-    oldest = min(task.serial for task in held)
+    causes = {
+        origin_of(task.task_id): (task.task_id, PART_CANCELLED.format(task.task_id)) for task in ever_leased
+    }
+    # Search only newer tasks, as a part is always newer than the task that delegated it. A forged label then
+    # cannot make a parent a part of its own child.
+    oldest = min(task.serial for task in ever_leased)
     rows = tx.all("unfinished_parts", origins=json_text([*causes]), key=ORIGIN, after=oldest)
     return [(causes[row.origin], row) for row in rows]
 
@@ -306,25 +315,25 @@ def _cancel_all(
         serials = [task.serial for task in branch]
         tx.write("cancel_tasks", serials=json_text(serials), reason=reason, now=tx.now)
         reasons |= dict.fromkeys(serials, reason)
-        of_descendant = json_text({"under": root})
+        descendant_data = json_text({"under": root})
         for task in branch:
             is_part = data and label_text.value_of(task.labels, ORIGIN)
-            own = json_text({"under": root, **data}) if is_part else of_descendant
+            event_data = json_text({"under": root, **data}) if is_part else descendant_data
             token = task.fencing_token or None
-            tx.event("cancelled", task.queue, task.task_id, task.worker, token, key_id, own)
-    under = list(chain.from_iterable(branches.values()))
-    label_index.save(tx, under, CANCELLED)
-    if leased := [task for task in under if task.state == LEASED]:
+            tx.event("cancelled", task.queue, task.task_id, task.worker, token, key_id, event_data)
+    cancelled = list(chain.from_iterable(branches.values()))
+    label_index.save(tx, cancelled, CANCELLED)
+    if leased := [task for task in cancelled if task.state == LEASED]:
         tx.write("end_leases", serials=json_text([task.serial for task in leased]))
         task_groups.freed(tx, [task for task in leased if task.serial not in keeping_locks])
-    reservations.withdraw(tx, [task for task in under if task.state == READY and task.uses])
-    for (queue, state), number in Counter((task.queue, task.state) for task in under).items():
+    reservations.withdraw(tx, [task for task in cancelled if task.state == READY and task.uses])
+    for (queue, state), number in Counter((task.queue, task.state) for task in cancelled).items():
         tx.count(queue, state, CANCELLED, number)
     return reasons
 
 
 def _pass_on_budget_questions(tx: Transaction, cancelled: Iterable[TaskRow | Descendant]) -> None:
-    """Move the cancelled tasks' questions about labels' budgets to tasks that still wait."""
+    """Move the cancelled tasks' open requests for a label's budget to other tasks that wait for it."""
     if serials := [task.serial for task in cancelled if task.labels]:
         move = SimpleNamespace(serials=json_text(serials), awaited=suspensions.FOR_BUDGET)
         tx.save_any("pass_budget_questions", [move])
@@ -337,10 +346,10 @@ def cleanup_id(task_id: str) -> str:
 
 def _plan_cleanups(tx: Transaction, serials: Collection[int]) -> dict[int, Cleanup]:
     """Build a clean-up task for each of the given tasks that needs one, keyed by that task's serial."""
-    found = tx.all("needing_cleanup", serials=json_text(sorted(serials))) if serials else []
-    if not found:
+    needing_cleanup = tx.all("needing_cleanup", serials=json_text(sorted(serials))) if serials else []
+    if not needing_cleanup:
         return {}
-    titles = {row.serial: row.title for row in found}
+    titles = {row.serial: row.title for row in needing_cleanup}
     rows = {cleanup_id(row.task_id): row for row in tasks.numbered(tx, titles).values()}
     taken = tasks.named(tx, rows) | removed_tasks.named(tx, set(rows))
     inputs = briefs.each_intact(tx, list(rows.values()))
@@ -389,6 +398,7 @@ def _cleanup_task(tx: Transaction, task_id: str, row: TaskRow, brief: briefs.Bri
 
 
 def _last_step(row: TaskRow, new: NewTask, reasons: Mapping[int, str]) -> SimpleNamespace:
+    """Build the recorded step that tells a clean-up task's worker how the task `row` has ended."""
     ending = (
         {"reason": row.last_error, "crashed": True} if row.state == DEAD else {"reason": reasons[row.serial]}
     )

@@ -1,4 +1,4 @@
-"""Handle a failed task: schedule a retry, or dead-letter the task.
+"""Handle a failed task: schedule a retry, or dead-letter the task, which then gets no more attempts.
 
 Dead-lettering also writes a *tombstone*, a searchable record of the failure.
 
@@ -35,7 +35,7 @@ class Failure(Struct, frozen=True):
     before: TaskRow
     after: TaskRow
     tombstone: str | None
-    brief: str = ""  # the start of the brief, for indexing the tombstone
+    brief: str = ""  # the start of the task's input, for indexing the tombstone
 
 
 def plan(
@@ -43,6 +43,7 @@ def plan(
 ) -> Failure:
     """Plan how to handle a failed attempt at a task: either retry the task or dead-letter it."""
     queue = tasks.queue_of(tx, task)
+    # The random factor adds jitter to the retry delay.
     after = transitions.failed(task, queue, tx.now, runtime.uniform(0.5, 1.0), error, retry=retry)
     return _dead_lettered(tx, task, after) if after.state == DEAD else Failure(task, after, None)
 

@@ -1,6 +1,9 @@
 """Build a task's handover: the instructions, notes, questions and progress that a worker receives.
 
 The operations that manage notes, questions and instructions are in the `tessera.queue.handover` package.
+
+A task's *serial* is its row number, and its *brief* is its input. A task that is *parked* has ended its lease
+to wait for an answer.
 """
 
 from __future__ import annotations
@@ -106,16 +109,16 @@ def instructions_for(
         row.kind: row for row in tx.all("instructions_shown", queue=queue.queue, worker=worker)
     }
     delivered = []
-    new = []
+    new_rows = []
     for row in rows:
-        before = shown.get(row.kind or "")
+        last_shown = shown.get(row.kind or "")
         # A delivery during this lease does not count: the response may have been lost and the claim retried.
-        if before is not None and before.version == row.version and before.shown_at < since:
+        if last_shown is not None and last_shown.version == row.version and last_shown.shown_at < since:
             row = structs.replace(row, text=None)
         else:
-            new.append(ShownRow(queue.queue, worker, row.kind or "", row.version, since))
+            new_rows.append(ShownRow(queue.queue, worker, row.kind or "", row.version, since))
         delivered.append(row)
-    return delivered, new
+    return delivered, new_rows
 
 
 def instructions(queue: QueueRow, row: InstructionsRow) -> Instructions:
@@ -184,14 +187,14 @@ def question(row: QuestionRow, now: int) -> Question:
     """Convert a question row to its API model, including the answer if there is one."""
     answer = row.answer
     author = row.answered_by
-    at = row.answered_at
-    timed_out = at is None and row.expires_at is not None and row.expires_at <= now
+    answered_at = row.answered_at
+    timed_out = answered_at is None and row.expires_at is not None and row.expires_at <= now
     if answer is None and row.park_input is not None:
-        timed_out = at is None and row.park_input == TIMED_OUT
+        timed_out = answered_at is None and row.park_input == TIMED_OUT
         if not timed_out:
             answer = row.park_input
             author = author or row.park_answered_by
-            at = at or row.park_ended_at
+            answered_at = answered_at or row.park_ended_at
     purpose, subject = meaning_of(row.purpose, row.subject)
     is_withdrawn = row.closed_as == "withdrawn"
     return Question(
@@ -208,22 +211,24 @@ def question(row: QuestionRow, now: int) -> Question:
         timed_out=timed_out,
         answer=NULL if is_withdrawn else raw(answer),
         answered_by=author,
-        answered_at=rfc3339_or_none(at),
-        awaited=UNSET if row.wait_key is None else at is None and not (timed_out or row.is_withdrawn),
+        answered_at=rfc3339_or_none(answered_at),
+        awaited=UNSET
+        if row.wait_key is None
+        else answered_at is None and not (timed_out or row.is_withdrawn),
         purpose=purpose,
         subject=subject,
-        withdrawn_at=rfc3339_or_none(at) if is_withdrawn else None,
+        withdrawn_at=rfc3339_or_none(answered_at) if is_withdrawn else None,
     )
 
 
-def _with_room(found: list[Question]) -> list[Question]:
-    """Return the questions in `found`, with the total size of their answers capped.
+def _with_room(all_questions: list[Question]) -> list[Question]:
+    """Return the questions in `all_questions`, with the total size of their answers capped.
 
     Every question is kept. If the answers do not all fit, the oldest answers are replaced with null.
     """
     room = ANSWERS_WITH_LEASE_BYTES_MAX
     fitted = []
-    for item in reversed(found):
-        room -= len(bytes(item.answer))
-        fitted.append(item if room >= 0 else structs.replace(item, answer=NULL))
+    for question in reversed(all_questions):
+        room -= len(bytes(question.answer))
+        fitted.append(question if room >= 0 else structs.replace(question, answer=NULL))
     return fitted[::-1]

@@ -1,6 +1,9 @@
 """Check who holds a lease, and load the data that the worker receives with it.
 
 The `read_lease` operation returns the same data in slices, for workers that cannot take it in one response.
+
+A *fencing token* is a number that increases with each lease of a task, so it identifies the current one. A
+task's *brief* is its input, and `parks` counts how often it has stopped to wait for a person's input.
 """
 
 from __future__ import annotations
@@ -112,7 +115,10 @@ def to_model(queue: QueueRow, task: TaskRow, contents: Contents) -> Lease:
 
 
 def _labels(text: str) -> dict[str, str] | UnsetType:
-    """Return a lease's labels without a delegation's, because durable workers copy them to new tasks."""
+    """Return a lease's labels, without those that describe a delegation.
+
+    Durable workers copy a lease's labels to the tasks that they create, where those would be wrong.
+    """
     return without_delegation(label_text.decode(text)) or UNSET
 
 
@@ -141,10 +147,10 @@ def contents(tx: Transaction, task: TaskRow, brief: briefs.Brief) -> Contents:
         dependencies, room = _outcomes(lineages.in_place(tx, rows, children=False), room)
     if task.parks:
         # The answers to the store's questions about dependencies are not for the task's own code.
-        asked = blocked_tasks.questions(
+        store_questions = blocked_tasks.questions(
             tx, lineages.history(tx, task) if blocked_tasks.is_marked(task) else []
         )
-        hidden = {(each.park, each.resumed_at) for each in asked}
+        hidden = {(question.park, question.resumed_at) for question in store_questions}
         inputs = [
             Input(park=row.park, input=Raw(row.input.encode()), resumed_at=rfc3339(row.resumed_at))
             for row in tx.all("inputs_of", serial=task.serial)

@@ -4,8 +4,9 @@ An operation that finds such a change pending aborts by raising `Overdue`. The e
 that applies the change. The storage engine runs the callback in its own transaction, and then reruns the
 operation.
 
-An expired lease (a *lapse*) normally counts as a failure. In a queue with `max_crashes`, missed heartbeats
-count as a *crash* instead.
+Two things can run out. A task that passes its `cancel_at` deadline is cancelled. A lease that expires is a
+*lapse*, which normally counts as a failure. In a queue with `max_crashes`, missed heartbeats count as a
+*crash* instead, and the task is kept briefly so that a worker that survived can `reclaim` it.
 
 Why: docs/decisions/leases-and-claims.md#overdue-work-is-processed-first
 Why: docs/decisions/leases-and-claims.md#crashes-are-counted-apart-from-errors
@@ -39,7 +40,7 @@ def require_none(tx: Transaction, queue: QueueRow) -> None:
 
     The storage engine catches the exception, processes those items, and reruns the current operation.
     """
-    if tx.quiet(queue.queue):
+    if tx.quiet(queue.queue):  # the engine already knows that nothing is due
         return
     earliest = tx.one("earliest_due", queue=queue.queue).value
     if earliest is not None and earliest <= tx.now:
@@ -52,24 +53,26 @@ def process_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
 
     Items are taken oldest first. Return how many were processed.
     """
-    expired = tx.all("expired_in_queue", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
-    if expired:
-        return _expire(tx, runtime, expired)
+    past_deadline = tx.all("expired_in_queue", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
+    if past_deadline:
+        return _cancel_past_deadline(tx, runtime, past_deadline)
     lapsed = tx.all("lapsed_in_queue", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
     room = OVERDUE_BATCH_MAX - len(lapsed)
     due = tx.all("due_in_queue", queue=queue, now=tx.now, limit=room) if room else []
     # Limits get a batch of their own: reading them locks usage rows, and tasks lock their groups first.
-    opened = [] if lapsed or due else tx.all("limits_due", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
-    if not (lapsed or due or opened) and (
-        held := tx.all("held_locks_due", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
+    due_limits = (
+        [] if lapsed or due else tx.all("limits_due", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
+    )
+    if not (lapsed or due or due_limits) and (
+        kept_locks := tx.all("held_locks_due", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
     ):
-        return held_locks.free(tx, runtime, held)
-    settled = _process(tx, runtime, lapsed + due) + len(opened)
-    task_groups.clear_expired_limits(tx, queue, opened)
-    if not settled:
+        return held_locks.free(tx, runtime, kept_locks)
+    processed = _process(tx, runtime, lapsed + due) + len(due_limits)
+    task_groups.clear_expired_limits(tx, queue, due_limits)
+    if not processed:
         # Otherwise the interrupted operation would raise `Overdue` again, and be rerun forever.
         tx.skip_overdue(queue)
-    return settled
+    return processed
 
 
 def process_task(serial: int, tx: Transaction, runtime: Runtime) -> int:
@@ -95,12 +98,12 @@ def dead_letter_unreadable(serial: int, tx: Transaction, runtime: Runtime) -> in
     return 1
 
 
-def _expire(tx: Transaction, runtime: Runtime, expired: list[TaskRow]) -> int:
+def _cancel_past_deadline(tx: Transaction, runtime: Runtime, expired: list[TaskRow]) -> int:
     """Cancel tasks whose `cancel_at` time has passed. Also cancel their unfinished descendants."""
     planned = endings.plan_cancellation(tx, expired)
     runtime.crash_point("settle.read")
 
-    endings.write_cancellation(tx, planned, EXPIRED, None, expired=True)
+    endings.write_cancellation(tx, planned, EXPIRED, key_id=None, expired=True)
     runtime.crash_point("settle.written")
     return len(expired)
 
@@ -116,36 +119,38 @@ def _save_grace_periods(tx: Transaction, runtime: Runtime, extended: list[TaskRo
 
 def _process(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
     """Process tasks whose lease has expired or whose timer has fired. Return how many were changed."""
-    expired = [task for task in due if task.cancel_at is not None and task.cancel_at <= tx.now]
-    if expired:  # cancel these first, because that may also end the other due tasks
-        return _expire(tx, runtime, expired)
-    held = [task for task in due if task.state == LEASED and task.expires_at is not None]
-    if extended := [after for task in held if (after := _with_grace_period(tx, task))]:
+    past_deadline = [task for task in due if task.cancel_at is not None and task.cancel_at <= tx.now]
+    if past_deadline:  # cancel these first, because that may also end the other due tasks
+        return _cancel_past_deadline(tx, runtime, past_deadline)
+    lapsed_tasks = [task for task in due if task.state == LEASED and task.expires_at is not None]
+    if extended := [after for task in lapsed_tasks if (after := _with_grace_period(tx, task))]:
         return _save_grace_periods(tx, runtime, extended)
-    lapsed = [_plan_lapse(tx, runtime, task) for task in held]
-    ended = endings.plan(tx, [item.after for item in lapsed], stops_jobs=True)
-    cleanups = endings.cleanups_after_crashes(tx, [item.after for item in lapsed])
-    running = stored_jobs.running(tx, [item.before.serial for item in lapsed])
+    lapse_failures = [_plan_lapse(tx, runtime, task) for task in lapsed_tasks]
+    ended = endings.plan(tx, [item.after for item in lapse_failures], stops_jobs=True)
+    cleanups = endings.cleanups_after_crashes(tx, [item.after for item in lapse_failures])
+    running = stored_jobs.running(tx, [item.before.serial for item in lapse_failures])
     # The rows of these relatives are about to change, so their timers fire in the next pass.
     relatives = {*(item.task.serial for item in ended.waiters), *ended.family}
     timed = [task for task in due if task.due is not None and task.serial not in relatives]
     startable = [task for task in timed if task.state == READY]
-    parked = [task for task in timed if task.state == WAITING]
-    suspended = suspensions.suspended(tx, (task.serial for task in parked))
+    waiting = [task for task in timed if task.state == WAITING]
+    suspended = suspensions.suspended(tx, (task.serial for task in waiting))
     runtime.crash_point("settle.read")
 
     if startable:
         tx.write("promote_tasks", serials=json_text([task.serial for task in startable]))
         task_groups.ready(tx, startable)
         tx.ready(due[-1].queue)
-    for failure in lapsed:
+    for failure in lapse_failures:
         task = failure.before
-        holder = failure.before.key_id
-        event_log.note(tx, "lease_lapsed", task, holder)
-        failures.write(tx, failure, holder)
+        holder_key_id = failure.before.key_id
+        event_log.note(tx, "lease_lapsed", task, holder_key_id)
+        failures.write(tx, failure, holder_key_id)
         if task.serial in running:
-            stored_jobs.request_stop(tx, {task.serial: running[task.serial]}, {task.serial: task}, holder)
-    for task in parked:
+            stored_jobs.request_stop(
+                tx, {task.serial: running[task.serial]}, {task.serial: task}, holder_key_id
+            )
+    for task in waiting:
         if task.serial in suspended:
             event = "park_expired" if task.wait_reason == INPUT else "parent_ready"
             tasks.move(tx, task, transitions.woken(task, tx.now), event, None)
@@ -154,9 +159,9 @@ def _process(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
         tx.write("insert_input", input=TIMED_OUT, **answer)
         tasks.move(tx, task, transitions.started(task, tx.now), "park_expired", None, park=task.parks)
     endings.write(tx, ended)
-    endings.write_cleanups(tx, cleanups, {}, None)
+    endings.write_cleanups(tx, cleanups, reasons={}, key_id=None)
     runtime.crash_point("settle.written")
-    return len(held) + len(startable) + len(parked)
+    return len(lapsed_tasks) + len(startable) + len(waiting)
 
 
 class Lapse(msgspec.Struct, frozen=True):
@@ -193,29 +198,33 @@ def _with_grace_period(tx: Transaction, task: TaskRow) -> TaskRow | None:
     That is so if the task would die, or if another task could take its lock or its place under a limit.
     """
     queue = tasks.queue_of(tx, task)
-    last = read_lapse(task.lapse)
-    until = tx.now + _hold_seconds(queue, task, last) * SECOND_US
-    if not queue.max_crashes or not tx.now < until < (task.hard_expires_at or 0):
+    last_lapse = read_lapse(task.lapse)
+    until = tx.now + _hold_seconds(queue, task, last_lapse) * SECOND_US
+    if not queue.max_crashes or until <= tx.now or until >= (task.hard_expires_at or 0):
         return None
-    after = with_lapse(replace(transitions.revised(task), expires_at=until), last, expires_at=until)
-    return after if queue.limited or is_last_chance(queue, last, task.failures) else None
+    after = with_lapse(replace(transitions.revised(task), expires_at=until), last_lapse, expires_at=until)
+    return after if queue.limited or is_last_chance(queue, last_lapse, task.failures) else None
 
 
 def _plan_lapse(tx: Transaction, runtime: Runtime, task: TaskRow) -> failures.Failure:
     """Plan the retry or the death of a task whose lease has expired."""
     queue = tasks.queue_of(tx, task)
-    last = read_lapse(task.lapse)
-    task = with_lapse(task, msgspec.convert(task, Lapse, from_attributes=True), crashes=last.crashes + 1)
+    last_lapse = read_lapse(task.lapse)
+    # The fields of `Lapse` are copied from the task's lease columns, which have the same names.
+    task = with_lapse(
+        task, msgspec.convert(task, Lapse, from_attributes=True), crashes=last_lapse.crashes + 1
+    )
     if not queue.max_crashes or task.expires_at == task.hard_expires_at:
         return failures.plan(tx, runtime, task, LAPSED)
-    if is_last_chance(queue, last, task.failures):
+    if is_last_chance(queue, last_lapse, task.failures):
         error = f"{task.kind} keeps crashing its worker (segfault, exit or out of memory)"
         return failures.plan(tx, runtime, task, error, retry=False)
-    after = transitions.released(task, tx.now, _hold_seconds(queue, task, last))
+    after = transitions.released(task, tx.now, _hold_seconds(queue, task, last_lapse))
     return failures.Failure(task, replace(after, last_error=LAPSED), None)
 
 
-def _hold_seconds(queue: QueueRow, task: TaskRow, last: Lapse) -> int:
+def _hold_seconds(queue: QueueRow, task: TaskRow, last_lapse: Lapse) -> int:
     """Return how long to keep a task for its worker: not at all if the lease was already extended for it."""
-    was_extended = last.expires_at == task.expires_at
+    # `_with_grace_period` stores the extended expiry time in both places.
+    was_extended = last_lapse.expires_at == task.expires_at
     return 0 if was_extended else min(RECLAIM_SECONDS_MAX, 2 * queue.backoff_base_seconds)

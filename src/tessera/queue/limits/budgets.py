@@ -1,10 +1,11 @@
 """Charge budgets, and pause the tasks of a workflow or label whose budget is spent.
 
-A task names its workflow's budget. The id of a child's own budget is a path, `PARENT/OWN`, so the enclosing
-budgets are known without a query. Budgets of other scopes are found by name (see `named_budgets.py`).
+A *workflow* is a task with its descendants. Each of them has the id of the workflow's budget in its `budget`
+column. The id of a child's own budget is a path, `PARENT/OWN`, so the enclosing budgets are known without a
+query. Budgets of other scopes, such as labels, are found by name (see `named_budgets.py`).
 
 A claim that finds a task with a spent budget suspends it, as if a worker had called `update_waits` with
-`await_budget`. Later claims then skip it.
+`await_budget`, and a question asks the user for more. Later claims then skip the task.
 
 Why: docs/decisions/applications.md#budgets
 """
@@ -50,6 +51,7 @@ def of_task(tx: Transaction, task: TaskRow) -> BudgetRow | None:
 def may_cover(tx: Transaction, task: TaskRow) -> bool:
     """Return False if no budget covers a task, so that `charge` can be skipped."""
     queue = tasks.queue_of(tx, task)
+    # A merge queue is named `QUEUE.landing`, and its costs count against the budgets of `QUEUE`.
     return bool(task.budget or task.labels or queue.has_budgets or queue.name.endswith(".landing"))
 
 
@@ -80,8 +82,8 @@ def needs_own(tx: Transaction, task: TaskRow, usd: float | None, tokens: int | N
         return bool(usd or tokens)
     origin = tx.one("task_numbered", serial=lineages.history(tx, task)[0])
     return origin.parent is not None and any(
-        own and (inherited is None or own < inherited)
-        for own, inherited in ((usd, budget.usd), (tokens, budget.tokens))
+        declared and (inherited is None or declared < inherited)
+        for declared, inherited in ((usd, budget.usd), (tokens, budget.tokens))
     )
 
 
@@ -98,7 +100,7 @@ def awaiting_answer(tx: Transaction, task: TaskRow) -> BudgetRow | None:
     rows = _read(tx, task, "budget_named")
     if task.labels:
         rows += tx.all("label_budgets", names=json_text(label_text.pairs(task.labels)))
-    return next((each for each in rows if each.question_id), None)
+    return next((budget for budget in rows if budget.question_id), None)
 
 
 class Shortage:
@@ -127,7 +129,7 @@ class Shortage:
         self._new: list[BudgetRow] = []
         self._obsolete: list[BudgetRow] = []  # they have a question, but are no longer spent
         owner = task
-        budget = next((each for each in _read(tx, task, "budget_named") if each.is_spent), None)
+        budget = next((row for row in _read(tx, task, "budget_named") if row.is_spent), None)
         if budget and needs_lock(budget):
             owner = _owner(tx, task, budget)
             budget = tx.one("budget_to_change", budget=budget.budget)
@@ -141,19 +143,25 @@ class Shortage:
         self._owner = owner
         self._unasked: BudgetRow | None = None
         if budget and self.is_spent and needs_lock(budget):
-            asked = tx.one("task_of_open_question", question_id=budget.question_id)
-            self._unasked = None if asked else budget
+            asking_task = tx.one("task_of_open_question", question_id=budget.question_id)
+            self._unasked = None if asking_task else budget
             # If another task has the question, that task may end without an answer.
-            seconds = RECHECK_SECONDS if asked and asked.value != owner.serial else DELAY_SECONDS_MAX
+            seconds = (
+                RECHECK_SECONDS if asking_task and asking_task.value != owner.serial else DELAY_SECONDS_MAX
+            )
             until_midnight = DAY_SECONDS - tx.now / SECOND_US % DAY_SECONDS  # when a period can end
             self.wait_seconds = min(seconds, until_midnight) if budget.period else seconds
 
-    def _check_labels(self, found: LabelBudgets) -> BudgetRow | None:
+    def _check_labels(self, label_budgets: LabelBudgets) -> BudgetRow | None:
         """Return a spent budget of the task's labels, or None, and note the rows that must be written."""
-        current = [found.current(label) for label in found.labels if found.rule(label)]
-        spent = {each.budget: each for each in current if each.is_spent}
-        self._new = [_stored(each) for each in current if each.budget not in found.stored]
-        self._obsolete = [row for row in found.stored.values() if row.question_id and row.budget not in spent]
+        current = [
+            label_budgets.current(label) for label in label_budgets.labels if label_budgets.rule(label)
+        ]
+        spent = {budget.budget: budget for budget in current if budget.is_spent}
+        self._new = [_stored(budget) for budget in current if budget.budget not in label_budgets.stored]
+        self._obsolete = [
+            row for row in label_budgets.stored.values() if row.question_id and row.budget not in spent
+        ]
         return next(iter(spent.values()), None)
 
     @property
@@ -201,11 +209,11 @@ class Approval:
             locked = [LabelBudgets(tx, [label], "label_budgets_to_change").current(label)]
         else:
             locked = _read(tx, task, "budget_to_change")
-        self._budget = next((each for each in locked if each.question_id == question.question_id), None)
+        self._budget = next((budget for budget in locked if budget.question_id == question.question_id), None)
         self._waiting = waiting_tasks(tx, label) if self._budget and label else []
         if self._budget and not label:
-            found = tx.all("waiting_for_budget", budget=self._budget.budget, awaited=suspensions.FOR_BUDGET)
-            self._waiting = list(tasks.numbered(tx, (row.value for row in found)).values())
+            rows = tx.all("waiting_for_budget", budget=self._budget.budget, awaited=suspensions.FOR_BUDGET)
+            self._waiting = list(tasks.numbered(tx, (row.value for row in rows)).values())
 
     def write(self, tx: Transaction, key_id: str | None, withdraws: bool) -> None:
         """Allow the amount again on top of what was spent, unless `withdraws`, and wake the waiting tasks."""
@@ -218,15 +226,18 @@ class Approval:
 
 def require_unspent(tx: Transaction, chosen: Iterable[TaskRow]) -> None:
     """Raise `Overdue` if a task must wait for its budget. The engine suspends it, and reruns the claim."""
-    found: Shortages = {}
+    cache: Shortages = {}
     for task in chosen:
-        shortage = _shortage(tx, task, found, asks=False) if task.budget or task.labels else None
+        shortage = _shortage(tx, task, cache, asks=False) if task.budget or task.labels else None
         if shortage and (shortage.is_spent or shortage.has_writes):
             raise Overdue(partial(_suspend, task.serial))
 
 
 def _stored(budget: BudgetRow, question_id: str | None = None) -> BudgetRow:
-    """Return the row to save, with its open question. That of a named budget has grants, but no amounts."""
+    """Return the row to save for a budget, with its open question.
+
+    A named budget is stored with amounts of 0, so that its row holds only what people have granted.
+    """
     return replace(budget.resized(0, 0) if budget.name else budget, question_id=question_id)
 
 
@@ -256,6 +267,7 @@ def _owner(tx: Transaction, task: TaskRow, budget: BudgetRow) -> TaskRow:
 
 
 def _question(budget: BudgetRow, task_id: str) -> str:
+    """Return the text of the question that asks for more budget."""
     spent = []
     more = []
     if budget.lacks_usd:
@@ -281,6 +293,7 @@ def _question(budget: BudgetRow, task_id: str) -> str:
 
 
 def _dollars(usd: float | None) -> str:
+    """Format an amount with two to six decimal places."""
     exact = f"${usd:,.6f}"
     return exact[:-4] + exact[-4:].rstrip("0")
 
@@ -288,19 +301,19 @@ def _dollars(usd: float | None) -> str:
 Shortages = dict[tuple[str | None, str | None], Shortage | None]  # by a task's budget and labels
 
 
-def _shortage(tx: Transaction, task: TaskRow, found: Shortages, *, asks: bool) -> Shortage | None:
+def _shortage(tx: Transaction, task: TaskRow, cache: Shortages, *, asks: bool) -> Shortage | None:
     """Return the state of a task's budgets, or None if they are in order or do not apply to its claim."""
     key = task.budget, task.labels
-    if key not in found:
+    if key not in cache:
         is_needed = (task.budget or tx.one("has_budget_rules").value) and need_review(tx, task)
-        found[key] = Shortage(tx, task, asks=asks, waits=asks) if is_needed else None
-    return None if found[key] is None or _is_exempt(tx, task) else found[key]
+        cache[key] = Shortage(tx, task, asks=asks, waits=asks) if is_needed else None
+    return None if cache[key] is None or _is_exempt(tx, task) else cache[key]
 
 
 def _is_exempt(tx: Transaction, task: TaskRow) -> bool:
     """Return True for a clean-up task, and for one that may only have to finish work that is paid for.
 
-    A durable task asks before its next step, and a landing before its review.
+    A durable task checks its budget before its next step, and a task of the merge queue before its review.
     """
     return (
         tasks.queue_of(tx, task).name.endswith(".landing")

@@ -6,6 +6,9 @@ it, so the two always agree.
 
 Locks are fair: if a task is waiting to lock `db`, the tasks behind it that need `db` are blocked too. Tasks
 with the same priority and requirements form a *task group*, and are checked together.
+
+A task's `uses` column lists its resources, each with a *mark* for its access mode (see `resources.py`). A
+*rank* is a task's sort key in its queue. A `Target` identifies a limit: `("", name)` is that of a resource.
 """
 
 from __future__ import annotations
@@ -98,16 +101,16 @@ class Capacity:
         unloaded if another transaction has locked its row.
         """
         names = {name for group in groups for _, name in resources.marked(group.uses)}
-        new = sorted(name for name in names if ("", name) not in self.usages)
-        self.shared.read(new)
-        if self.shared.rules and new:  # one claim can name several queues, in any order
+        unloaded = sorted(name for name in names if ("", name) not in self.usages)
+        self.shared.read(unloaded)
+        if self.shared.rules and unloaded:  # one claim can name several queues, in any order
             self._may_wait = self._may_wait and not self.shared.has_locked_rows
             self.shared.has_locked_rows = True
         # Only the first batch of rows may wait for locks. Waiting for a later batch would take locks out of
         # order, which restarts the transaction if they are busy.
         statement = "resource_states" if self._may_wait else "resource_states_unless_locked"
-        self._may_wait = self._may_wait and not new
-        for part in in_parts(new):
+        self._may_wait = self._may_wait and not unloaded
+        for part in in_parts(unloaded):
             for row in self._tx.all(
                 statement if self._locking else "states_named", queue=self._queue, resources=part
             ):
@@ -120,7 +123,7 @@ class Capacity:
             if group.head is not None and self._in_use(group.uses) is None
             for used in resources.marked(group.uses)
         )
-        return new
+        return unloaded
 
     def usage(self, row: LimitStateRow) -> Usage:
         """Return the `Usage` of the resource that `row` describes.
@@ -197,6 +200,7 @@ class Capacity:
         )
 
     def _first_request(self, uses: str) -> tuple[str, str, str]:
+        """Return (rank, mark, name) for the first task that waits to lock a resource in `uses`."""
         marked = resources.marked(uses)
         return min(((self.reservations.first(*used), *used) for used in marked), default=(LAST, "", ""))
 
@@ -250,10 +254,10 @@ class Usage:
         self.limit = limit
         self.shared = shared  # the resource's usage in all queues, if it has a shared limit
         self.leased = leased
-        self.alone = row.alone
-        self.inside = row.inside
-        self.due = row.due
-        self.more = row.more
+        self.alone = row.alone  # running tasks that lock the resource
+        self.inside = row.inside  # running tasks that use a part of it
+        self.due = row.due  # when to recheck the blocked tasks
+        self.more = row.more  # 1 if some tasks may still have to be unblocked
         self.starts: Starts = recent_starts(row.started, now) if self._counts_starts() else []
 
     def _counts_starts(self) -> bool:
@@ -359,11 +363,11 @@ class Usage:
 
         The `leased` column is maintained only for resources. For a queue or a task kind it is always 0.
         """
-        counted = not self.row.resource
+        is_queue_or_kind = not self.row.resource
         started = json_text(self.starts) if self.starts else "[]"
         return structs.replace(
             self.row,
-            leased=0 if counted else self.leased,
+            leased=0 if is_queue_or_kind else self.leased,
             alone=self.alone,
             inside=self.inside,
             started=started,

@@ -1,6 +1,8 @@
 """Keep a cancelled task's locks until its worker has stopped, or its lease would have expired.
 
-A worker learns of a cancellation from its next heartbeat, and may write to the locked resource until then.
+A worker learns of a cancellation from its next heartbeat, and may write to the locked resource until then. So
+a cancellation calls `plan` and `keep`, which store the task's resources (its `uses` column) in a row of their
+own. `free` releases them when the worker tries to end its lease (`note_stop`), or when the row expires.
 
 Why: docs/decisions/limits.md#a-lock-outlasts-a-cancellation
 """
@@ -21,15 +23,20 @@ from tessera.storage.port import Overdue, Transaction
 
 
 def plan(tx: Transaction, cancelled: Iterable[TaskRow | Descendant]) -> dict[int, HeldLocks]:
-    """Return what the running tasks among `cancelled` keep, by serial.
+    """Return the resources that the running tasks among `cancelled` keep, by task serial (row number).
 
-    In a queue that has locks, that includes shared resources, which another task may be waiting to lock.
+    Only tasks in a queue that has exclusive locks keep any. They also keep the resources that they merely
+    share, because another task may be waiting to lock those.
     """
     running = [task for task in cancelled if task.state == LEASED and task.uses]
-    kept = [
+    keeping_locks = [
         task for task in running if tx.one("queue_numbered", queue=task.queue).limited == reservations.LOCKING
     ]
-    rows = tx.all("locks_of_leases", serials=json_text([task.serial for task in kept])) if kept else []
+    rows = (
+        tx.all("locks_of_leases", serials=json_text([task.serial for task in keeping_locks]))
+        if keeping_locks
+        else []
+    )
     return {row.serial: row for row in rows}
 
 
@@ -37,11 +44,15 @@ def keep(tx: Transaction, held: Iterable[HeldLocks]) -> None:
     """Store the locks that are not freed with their leases."""
     for row in held:
         tx.save("insert_held_locks", row)
-        tx.alarm(row.queue, row.expires_at)
+        tx.alarm(row.queue, row.expires_at)  # `lifecycle/overdue.py` frees them at that time
 
 
 def note_stop(tx: Transaction, caller: Caller, task: TaskRow | None, fencing_token: int) -> None:
-    """Raise `Overdue` if a worker that tries to end its cancelled lease holds locks, which are then freed."""
+    """Free a cancelled task's locks when its worker tries to end the lease, which shows that it has stopped.
+
+    The worker's request will be rejected, so it cannot write. This function therefore raises `Overdue`, which
+    makes the storage engine run the given callback in its own transaction, and then rerun the request.
+    """
     if task is None or task.state != CANCELLED or not task.uses or task.fencing_token != fencing_token:
         return
     row: HeldLocks | None = tx.one("held_locks_of", task_id=task.task_id)
@@ -58,7 +69,7 @@ def free(tx: Transaction, runtime: Runtime, held: Sequence[HeldLocks]) -> int:
     runtime.crash_point("settle.read")
     for row in held:
         tx.save("delete_held_locks", row)
-        tx.ready(row.queue)
+        tx.ready(row.queue)  # wakes the workers that wait for a task
     task_groups.freed(tx, held)
     runtime.crash_point("settle.written")
     return len(held)

@@ -92,13 +92,15 @@ def budgets(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBudge
         rows = tx.all("label_budget_names", after=request.after or "", limit=request.limit + 1)
         page, after = page_of(rows, request.limit, "value")
         names = [row.value for row in page]
-    found = LabelBudgets(tx, names)
+    label_budgets = LabelBudgets(tx, names)
     used = []
-    for name in (each for each in names if "=" in each and _may_read(tx, caller, each)):
-        budget = found.current(name)
+    for name in (candidate for candidate in names if "=" in candidate and _may_read(tx, caller, candidate)):
+        budget = label_budgets.current(name)
         label, value = name.split("=", 1)
         used.append(LabelBudget(**asdict(budget.to_model()), label=label, value=value, period=budget.period))
-    return Budgets([rule_model(found.rules[name]) for name in names if name in found.rules], used, after)
+    return Budgets(
+        [rule_model(label_budgets.rules[name]) for name in names if name in label_budgets.rules], used, after
+    )
 
 
 def check_budget(tx: Transaction, runtime: Runtime, caller: Caller, request: CheckBudget) -> Budget:
@@ -107,16 +109,17 @@ def check_budget(tx: Transaction, runtime: Runtime, caller: Caller, request: Che
     The first request creates the budget from the recorded costs. Every request stores the amounts that people
     have granted since the last one. The caller enforces the budget, and asks for more.
     """
-    new = unspent(tx, request.scope, request.name, request.period, _queue(tx, caller, request))
-    stored: BudgetRow | None = tx.one("budget_to_change", budget=new.budget)
-    budget = stored.at(rfc3339(tx.now)) if stored else _with_recorded_costs(tx, new)
+    empty = unspent(tx, request.scope, request.name, request.period, _queue(tx, caller, request))
+    stored: BudgetRow | None = tx.one("budget_to_change", budget=empty.budget)
+    budget = stored.at(rfc3339(tx.now)) if stored else _with_recorded_costs(tx, empty)
     others = _sharing(tx, caller, request)
     usd, tokens = _approved_limits(tx, [budget, *others])
     current = _combined(budget, others, request)
     limits = ((usd, current.allowed_usd), (tokens, current.allowed_tokens))
-    # Only an approval of the current limit covers its overshoot. After any other, spending has continued.
+    # If the user has approved exceeding the current limit, what was spent beyond it is granted too. An
+    # approval of any other limit is older, and does not cover the spending since then.
     if stored and any(
-        limit and isclose(asked, limit, abs_tol=_QUESTION_PRECISION) for asked, limit in limits
+        limit and isclose(approved, limit, abs_tol=_QUESTION_PRECISION) for approved, limit in limits
     ):
         budget = budget.granted(*current.exhausted)
     budget = budget.granted(usd, tokens)
@@ -165,8 +168,8 @@ def rule_names(labels: Sequence[str]) -> str:
 def waiting_tasks(tx: Transaction, name: str) -> list[TaskRow]:
     """Return the tasks that wait for the budget of the label `KEY=VALUE`, or of any value of `KEY`."""
     first, last = (name, name) if "=" in name else (f"{name}=", f"{name}>")  # ">" follows "="
-    found = tx.all("waiting_for_label_budget", first=first, last=last, awaited=suspensions.FOR_BUDGET)
-    return list(tasks.numbered(tx, (row.value for row in found)).values())
+    rows = tx.all("waiting_for_label_budget", first=first, last=last, awaited=suspensions.FOR_BUDGET)
+    return list(tasks.numbered(tx, (row.value for row in rows)).values())
 
 
 def rule_row(rule: DefineBudget) -> BudgetRuleRow:
@@ -203,9 +206,9 @@ def _sharing(tx: Transaction, caller: Caller, request: CheckBudget) -> list[Budg
 
 def _combined(budget: BudgetRow, others: list[BudgetRow], request: CheckBudget) -> BudgetRow:
     """Return `budget` with the caller's amounts, and with what `others` have spent too."""
-    usd = sum(each.spent_usd for each in (budget, *others))
-    tokens = sum(each.spent_tokens for each in (budget, *others))
-    unpriced = sum(each.unpriced_tokens for each in (budget, *others))
+    usd = sum(row.spent_usd for row in (budget, *others))
+    tokens = sum(row.spent_tokens for row in (budget, *others))
+    unpriced = sum(row.unpriced_tokens for row in (budget, *others))
     return _with_spending(budget.resized(request.usd, request.tokens), usd, tokens, unpriced)
 
 
@@ -238,7 +241,8 @@ def first_day(budget: BudgetRow) -> int:
 def _with_recorded_costs(tx: Transaction, budget: BudgetRow) -> BudgetRow:
     """Return a new budget with what its tasks have already spent in its period.
 
-    A transaction that can write locks out their charges, which would miss the row that it is about to store.
+    In a transaction that can write, the query also blocks concurrent charges to those tasks. Such a charge
+    would be lost, because the budget's row is not stored yet.
     """
     statement = _SPENDING.get(budget.scope, "spending_of_family")
     queue = None if budget.queue is None else tx.one("queue_numbered", queue=budget.queue)

@@ -1,8 +1,11 @@
-"""Count steps against the limits that apply across all queues.
+"""Count the steps of durable tasks against the limits that apply across all queues.
 
-A step takes a permit for each resource that it uses, and returns it when it has ended. A permit no longer
+A step takes a *permit* for each resource that it uses, and returns it when it has ended. A permit no longer
 counts as running once its lease has ended and its worker has stopped holding it. Steps and tasks are counted
 separately.
+
+A task whose step may not start gets a *place* in the resource's *line*, in which tenants take turns. It is
+*called* (notified) when its turn comes. If the wait is long, it is *suspended*: it gives up its worker.
 
 Why: docs/decisions/applications.md#limits-on-steps
 """
@@ -25,8 +28,8 @@ from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 
 LINGER_SECONDS: Final = 1.0  # a shorter wait is not worth a suspension
-LINGERING_TASKS_MAX: Final = 16  # in a slow line. A suspension lets the worker add yet another task to it.
-LATE_SECONDS: Final = 1
+LINGERING_TASKS_MAX: Final = 16  # in a slow line, a task with this many ahead of it is suspended
+LATE_SECONDS: Final = 1  # a task that is this late in asking again may be overtaken
 # Nothing calls a task when a worker dies or the tasks before it are cancelled, so it also polls.
 RECHECK_SECONDS: Final = 30
 RECHECK_SECONDS_MAX: Final = 3_600
@@ -61,8 +64,11 @@ class Permits:
         self._permit = permit
         used = [limits[name] for name in dict.fromkeys(uses)]
         held = {row.value for row in tx.all("resources_of_permit", permit=permit)}
-        if repeated := [each for each in used if each.rule and (each.name in held or permit in each.granted)]:
-            used = [each for each in used if each.rule and each not in repeated]
+        # A repeated request takes only the permits that it lacks.
+        if already_granted := [
+            limit for limit in used if limit.rule and (limit.name in held or permit in limit.granted)
+        ]:
+            used = [limit for limit in used if limit.rule and limit not in already_granted]
         self._gates = [_Gate(limit) for limit in used]
         if in_line:
             places = tx.all("places_of_task", task_id=task.task_id)
@@ -70,18 +76,18 @@ class Permits:
                 gate.line_up(task, resources.tenant_of(task, uses), places)
                 if passes_late:
                     gate.pass_late(tx.now)
-        closed = max(
-            (each for each in self._gates if each.ahead >= each.free),
-            key=lambda each: each.opens_at,
+        blocking = max(
+            (gate for gate in self._gates if gate.ahead >= gate.free),
+            key=lambda gate: gate.opens_at,
             default=None,
         )
         # A task holds up only the line of the limit that blocks it, but keeps its places in the others.
-        self._left = [gate for gate in self._gates if gate is not closed and gate.stored]
+        self._left = [gate for gate in self._gates if gate is not blocking and gate.stored]
         self._saved = [replace(gate.place, is_waiting=0) for gate in self._left if gate.place.is_waiting]
-        if closed is not None:
-            self.wait_seconds = (closed.opens_at - tx.now) / SECOND_US
+        if blocking is not None:
+            self.wait_seconds = (blocking.opens_at - tx.now) / SECOND_US
             if in_line:
-                self._wait(tx, closed, self.wait_seconds)
+                self._wait(tx, blocking, self.wait_seconds)
         for gate in self._gates:
             self._apply(gate)
 
@@ -137,7 +143,7 @@ class Permits:
             self._saved.append(new)
         # A suspension would release the task's locks in the middle of its function.
         if all(mark != resources.ALONE for mark, _ in resources.marked(self._task.uses or "[]")):
-            is_slow = any(tx.now - each.joined_at >= LINGER_SECONDS * SECOND_US for each in gate.others)
+            is_slow = any(tx.now - place.joined_at >= LINGER_SECONDS * SECOND_US for place in gate.others)
             is_long = known_seconds > LINGER_SECONDS or (is_slow and gate.ahead >= LINGERING_TASKS_MAX)
             self.suspend_after_seconds = 0 if is_long else LINGER_SECONDS
 
@@ -167,12 +173,12 @@ class _Gate:
         self.others = self.limit.others(task)
         self.stored = self.limit.place_of(task, places)
         self.place = self.stored or self.limit.new_place(task, tenant, self.others)
-        self.ahead = sum(each.order < self.place.order for each in self.others) if self.limit.rule else 0
+        self.ahead = sum(other.order < self.place.order for other in self.others) if self.limit.rule else 0
 
     def pass_late(self, now: int) -> None:
         """Take the turn of the first late task, which may get no worker until this task has ended."""
         late_before = now - LATE_SECONDS * SECOND_US
-        late = (index for index, each in enumerate(self.others[: self.ahead]) if each.due_at < late_before)
+        late = (index for index, place in enumerate(self.others[: self.ahead]) if place.due_at < late_before)
         self.ahead = next(late, self.ahead)
 
 
@@ -232,12 +238,14 @@ class StepLimit:
     def others(self, task: TaskRow) -> list[Place]:
         """Return the first places of the other tasks in line, in order."""
         places = self._waiting([*self._front, *filter(None, self._changed.values())])
-        return sorted((each for each in places if each.serial != task.serial), key=lambda each: each.order)
+        return sorted(
+            (place for place in places if place.serial != task.serial), key=lambda place: place.order
+        )
 
     def _waiting(self, places: list[Place]) -> list[Place]:
         """Return the current versions of those `places` that still hold up the line."""
-        current = {each.serial: self._changed.get(each.serial, each) for each in places}
-        return [each for each in current.values() if each and each.is_waiting]
+        current = {place.serial: self._changed.get(place.serial, place) for place in places}
+        return [place for place in current.values() if place and place.is_waiting]
 
     def place_of(self, task: TaskRow, stored: Iterable[Place]) -> Place | None:
         """Return a task's place, if it has one. `stored` has its places in all lines."""
@@ -247,7 +255,7 @@ class StepLimit:
     def new_place(self, task: TaskRow, tenant: str, line: list[Place]) -> Place:
         """Return a place one turn after the tenant's last task, or else after the head of the line."""
         tx = self._tx
-        turns = [each.turn for each in line if each is line[0] or each.tenant == tenant]
+        turns = [place.turn for place in line if place is line[0] or place.tenant == tenant]
         if line and (last := tx.one("last_turn_of_tenant", resource=self.name, tenant=tenant)):
             turns.append(last.value)
         turn = max(turns, default=0) + 1
@@ -286,7 +294,7 @@ class StepLimits:
     def call(self) -> None:
         """Notify the tasks whose turn has come."""
         shared_usage.call_from_lines(
-            self._tx, (each for limit in self._limits.values() for each in limit.called.values())
+            self._tx, (place for limit in self._limits.values() for place in limit.called.values())
         )
 
     def confirm(self) -> None:
@@ -312,6 +320,6 @@ def _rooms(limit: Rule, usage: PermitUsage, now: int) -> list[tuple[int, int]]:
     if limit.tokens_per_minute is not None:
         # A step's tokens are known only when it ends, so running steps count as average ones.
         average = max(usage.average_tokens, 1)
-        fitting = max((limit.tokens_per_minute - usage.tokens) // average, not usage.tokens)
+        fitting = max((limit.tokens_per_minute - usage.tokens) // average, 0 if usage.tokens else 1)
         rooms.append((fitting - usage.running, 0 if usage.running else usage.first_ended_at + MINUTE_US))
     return rooms

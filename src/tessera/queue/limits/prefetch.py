@@ -1,4 +1,7 @@
-"""Predict the queries that check a task's budgets on PostgreSQL."""
+"""Predict the queries that check a task's budgets on PostgreSQL.
+
+The engine sends the predicted queries together in advance, which saves round trips.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ def budget_reads(planner: Planner, task: TaskRow) -> Iterator[Read]:
 
 
 def _questions(budgets: list[BudgetRow]) -> Iterator[Read]:
-    return (Read("task_of_open_question", (each.question_id,)) for each in budgets if each.question_id)
+    return (Read("task_of_open_question", (budget.question_id,)) for budget in budgets if budget.question_id)
 
 
 POSTGRES = Hints(next_reads={BudgetRow: _questions})

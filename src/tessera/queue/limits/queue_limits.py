@@ -1,7 +1,10 @@
 """Operations that define and show limits, for one queue or across all, and that pause the start of tasks.
 
-Why: docs/decisions/limits.md
+A limit or pause applies to a whole queue, to one task kind, or to a *resource*: a name such as `account:acme`
+that tasks declare they use. A *shared* limit counts a resource's use in all queues. `queue.limited` says
+which checks the queue's claims make (see `reservations.py`), so a new limit may have to raise it.
 
+Why: docs/decisions/limits.md
 Why: docs/decisions/limits.md#a-shared-limit-adds-up-the-queues-counters
 """
 
@@ -77,8 +80,8 @@ def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     queue = _queue(tx, caller, request.queue)
     kind = request.kind or ""
     resource = request.resource or ""
-    removes = request.at_once is request.per_minute is None
-    known = any(
+    removes = request.at_once is None and request.per_minute is None
+    exists = any(
         row.kind == kind and row.resource == resource for row in tx.all("limits_page", queue=queue.queue)
     )
     runtime.crash_point("define_limit.read")
@@ -93,7 +96,7 @@ def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
             at_once=request.at_once,
             per_minute=request.per_minute,
         )
-    elif known:
+    elif exists:
         tx.write("remove_limit", queue=queue.queue, kind=kind, resource=resource)
     if not resource:
         tx.save_any("add_limit_state", [UsageKey(queue.queue, "", kind)])
@@ -155,8 +158,8 @@ def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, request: Pau
                     until = max(until, row.paused_until or 0)
     runtime.crash_point("pause_starts.read")
 
-    for each in sorted(by_queue, key=lambda row: row.queue):
-        write_pauses(tx, caller, each, by_queue[each])
+    for paused_queue in sorted(by_queue, key=lambda row: row.queue):
+        write_pauses(tx, caller, paused_queue, by_queue[paused_queue])
     runtime.crash_point("pause_starts.written")
     paused_until = rfc3339(until) if until > tx.now else None
     return PausedStarts(queue.name, request.kind, request.resource, paused_until, bool(shared.usages))
@@ -243,8 +246,8 @@ def shared_limits(
     """
     if request.resource is not None:
         rule = SharedRules(tx).of(request.resource) if sees_workspace(caller, None) else None
-        found = [] if rule is None else [_shared_limit_model(rule)]
-        return SharedLimits(limits=found, used=[], next=None)
+        matching = [] if rule is None else [_shared_limit_model(rule)]
+        return SharedLimits(limits=matching, used=[], next=None)
     require_admin_of_all_queues(caller, "a shared limit")
     rows = tx.all("shared_in_use", after=request.after or "", now=tx.now, limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "value")
@@ -303,7 +306,7 @@ def plan_pauses(
             assert row is not None
             pauses.append(Pause(queue.queue, resource, kind, before, row.reason, sharing))
         else:
-            queues = [each.queue for each in (queue, *sharing)]
+            queues = [member.queue for member in (queue, *sharing)]
             calls = (
                 shared_usage.lines_affected_by_pause(tx, queues, resource) if before <= tx.now < until else ()
             )

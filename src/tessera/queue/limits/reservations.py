@@ -6,6 +6,10 @@ back in the queue then have to wait their turn.
 A task that cannot run must not block others forever. Its reservation is therefore ignored while the task is
 paused, or while no worker is polling for that kind of task.
 
+Polling is recorded by *lane*: a queue's tasks of one kind and effect class. A *rank* is a task's sort key in
+its queue. A *marked* resource is a name with a prefix for its access mode, such as `!db` (see
+`resources.py`).
+
 Why: docs/decisions/limits.md#a-waiting-lock-is-reserved
 """
 
@@ -99,10 +103,12 @@ class Reservations:
         self._tx = tx
         self._queue = queue.queue
         lanes: list[LaneRow] = tx.all("lanes_of_queue", queue=queue.queue) if queue.limited == LOCKING else []
-        self._requesting = [lane for lane in lanes if lane.has_requests]
+        self._lanes_with_requests = [lane for lane in lanes if lane.has_requests]
         self._paused = {lane.lane for lane in lanes if lane.kind in paused_kinds}
-        self._counting = {
-            lane.lane for lane in self._requesting if tx.now < (lane.claimed_until or 0) - CLAIM_MARGIN_US
+        self._active_lanes = {
+            lane.lane
+            for lane in self._lanes_with_requests
+            if tx.now < (lane.claimed_until or 0) - CLAIM_MARGIN_US
         } - self._paused
         self._claimed: set[int] = set()
         self._first: dict[str, str] = {}  # by marked resource
@@ -112,9 +118,9 @@ class Reservations:
 
         A lane is a subdivision of a queue, by task kind and allowed side effects.
         """
-        self._claimed.update(lane.lane for lane in self._requesting if lane.lane in lanes)
-        if new := self._claimed - self._counting - self._paused:
-            self._counting |= new
+        self._claimed.update(lane.lane for lane in self._lanes_with_requests if lane.lane in lanes)
+        if new := self._claimed - self._active_lanes - self._paused:
+            self._active_lanes |= new
             self._read(sorted(self._first))
 
     def read(self, used: Iterable[tuple[str, str]]) -> None:
@@ -122,7 +128,7 @@ class Reservations:
 
         `used` holds (access mode, resource name) pairs, such as `("+", "db")` for shared use of `db`.
         """
-        if self._requesting:
+        if self._lanes_with_requests:
             wanted = {conflict for mark, name in used for conflict in _conflicting(mark, name)}
             self._read(sorted(wanted - self._first.keys()))
 
@@ -136,7 +142,9 @@ class Reservations:
                 part of the resource, such as `db/users` for `db`, count too.
         """
         return (
-            min(self._first[conflict] for conflict in _conflicting(mark, name)) if self._requesting else LAST
+            min(self._first[conflict] for conflict in _conflicting(mark, name))
+            if self._lanes_with_requests
+            else LAST
         )
 
     def write(self) -> None:
@@ -145,15 +153,15 @@ class Reservations:
         Reservations expire unless renewed, so that a task with no worker cannot block other tasks forever.
         """
         due = self._tx.now + CLAIM_RECORD_US
-        for lane in self._requesting:
+        for lane in self._lanes_with_requests:
             if lane.lane in self._claimed and (lane.claimed_until or 0) <= due - CLAIM_REFRESH_US:
                 self._tx.write("note_lane_claimed", queue=self._queue, resource=f"{LANE}{lane.lane}", due=due)
                 self._tx.alarm(self._queue, due)
 
     def _read(self, marked: Sequence[str]) -> None:
         self._first |= dict.fromkeys(marked, LAST)
-        if self._counting:
-            lanes = json_text(sorted(self._counting))
+        if self._active_lanes:
+            lanes = json_text(sorted(self._active_lanes))
             for part in in_parts(marked):
                 rows: list[NamedRank] = self._tx.all(
                     "first_lock_requests", marked=part, lanes=lanes, now=self._tx.now

@@ -1,4 +1,4 @@
-"""Encode and decode the resources in a task's `uses` column.
+"""Encode and decode a task's `uses` column, which lists the resources that it shares or locks.
 
 Each name starts with a *mark*, one character that gives the task's access mode:
 
@@ -85,8 +85,8 @@ def named(uses: str | None, mark: str) -> list[str]:
     `ALONE` to get those that it locks.
     """
     names = [] if uses is None else [name for name_mark, name in marked(uses) if name_mark == mark]
-    added = {canonical(name) for name in names if canonical(name) != name}
-    return [name for name in names if name not in added]
+    canonical_copies = {canonical(name) for name in names if canonical(name) != name}
+    return [name for name in names if name not in canonical_copies]
 
 
 def canonical(name: str) -> str:
@@ -130,10 +130,10 @@ def ready_for_recipients(
     tx: Transaction, queue: int, lanes: str, addresses: Sequence[str], limit: int
 ) -> list[TaskRow]:
     """Return the first `limit` ready tasks for each address, in `lanes` (a JSON array)."""
-    found: list[TaskRow] = []
+    ready: list[TaskRow] = []
     for address in addresses:
-        found += tx.all("next_ready_for", queue=queue, key=recipient_key(address), lanes=lanes, limit=limit)
-    return found
+        ready += tx.all("next_ready_for", queue=queue, key=recipient_key(address), lanes=lanes, limit=limit)
+    return ready
 
 
 def ready_counts_by_recipient(tx: Transaction, queue: QueueRow) -> dict[str, int]:

@@ -1,4 +1,8 @@
-"""Row types returned by the statements in `statements.sql`."""
+"""Row types for limits, locks and budgets, returned by the statements in `statements.sql`.
+
+A *resource* is a name, such as `account:acme`, that tasks share or lock, and `uses` lists a task's resources.
+`serial` is a task's row number, and `queue` is a queue's number.
+"""
 
 from __future__ import annotations
 
@@ -77,14 +81,14 @@ class LimitStateRow(Row, frozen=True, array_like=True):
     queue: int
     resource: str
     kind: str
-    leased: int
-    alone: int
-    inside: int
-    started: str
+    leased: int  # running tasks that share the resource
+    alone: int  # running tasks that lock it
+    inside: int  # running tasks that use a part of it
+    started: str  # the recent starts, as JSON, for the rate limit
     paused_until: int | None
-    reason: str | None
-    due: int | None
-    more: int
+    reason: str | None  # for the pause
+    due: int | None  # when to recheck the blocked tasks
+    more: int  # 1 if some tasks may still have to be unblocked
 
 
 class LimitRow(Row, frozen=True):
@@ -214,7 +218,7 @@ class BudgetRuleRow(Row, frozen=True):
 
 
 class RecordedSpending(Row, frozen=True):
-    """The total of `jobs` model jobs. Each has used the tokens in `usage`, which `tokens` leaves out."""
+    """The total cost of `jobs` LLM calls. Each has used the tokens in `usage`, which `tokens` leaves out."""
 
     usage: str
     jobs: int
@@ -265,7 +269,7 @@ class PermitCounts(Row, frozen=True):
 
 
 class RecipientCount(Row, frozen=True):
-    """The number of ready tasks under one `recipients.index_key`."""
+    """The number of ready tasks under one `resources.recipient_key`."""
 
     key: str
     tasks: int

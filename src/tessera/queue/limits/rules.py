@@ -1,4 +1,8 @@
-"""Find the limit that applies to a queue, a task kind or a resource."""
+"""Find the limit that applies to a queue, a task kind or a resource.
+
+A *resource* is a name, such as `account:acme`, that tasks declare they use. A rule for `account:*` applies to
+each matching resource that has no rule of its own.
+"""
 
 from __future__ import annotations
 
@@ -30,11 +34,11 @@ class Rule(msgspec.Struct, frozen=True, array_like=True):
         """Return the time at which the rate limit lets another task start, or 0 if one may start now."""
         if self.per_minute is None:
             return 0
-        over = 1 + sum(tasks for _, tasks in starts) - self.per_minute
-        if over > 0:
+        excess = 1 + sum(tasks for _, tasks in starts) - self.per_minute
+        if excess > 0:
             for at, tasks in starts:
-                over -= tasks
-                if over <= 0:
+                excess -= tasks
+                if excess <= 0:
                     return at + MINUTE_US
         return 0
 
@@ -57,10 +61,10 @@ def _rules(text: str) -> tuple[Mapping[Target, Rule], Sequence[Rule]]:
     The exact rules are keyed by (kind, resource). The wildcard rules are sorted with the longest prefix
     first.
     """
-    found = msgspec.json.decode(text, type=list[Rule])
-    exact = {(rule.kind, rule.resource): rule for rule in found}
+    rules = msgspec.json.decode(text, type=list[Rule])
+    exact = {(rule.kind, rule.resource): rule for rule in rules}
     wildcards = sorted(
-        (rule for rule in found if rule.resource.endswith("*")), key=lambda rule: -len(rule.resource)
+        (rule for rule in rules if rule.resource.endswith("*")), key=lambda rule: -len(rule.resource)
     )
     return exact, wildcards
 
@@ -68,9 +72,9 @@ def _rules(text: str) -> tuple[Mapping[Target, Rule], Sequence[Rule]]:
 @lru_cache(maxsize=65_536)
 def _rule(text: str, kind: str, resource: str) -> Rule:
     exact, wildcards = _rules(text)
-    found = exact.get((kind, resource))
-    if found is not None:
-        return found
+    exact_rule = exact.get((kind, resource))
+    if exact_rule is not None:
+        return exact_rule
     return next(
         (rule for rule in wildcards if resource and resource.startswith(rule.resource[:-1])), UNLIMITED
     )

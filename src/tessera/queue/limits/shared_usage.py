@@ -64,12 +64,12 @@ class SharedUsage:
     def __init__(self, limit: Rule, rows: Iterable[LimitStateRow], turns: Iterable[Turn], now: int) -> None:
         self.limit = limit
         self.rows = {row.queue: row for row in rows}
-        self.turns = [turn for turn in turns if not 0 < turn.ends_at <= now]
+        self.turns = [turn for turn in turns if turn.ends_at <= 0 or turn.ends_at > now]
         self.started_in: tuple[int, ...] = ()  # the queue of each task started in this transaction
         self.leased = sum(row.leased + row.alone for row in self.rows.values())
         self.paused_until = max((row.paused_until or 0 for row in self.rows.values()), default=0)
         starts = {queue: recent_starts(row.started, now) for queue, row in self.rows.items()}
-        self._starts = sorted(start for each in starts.values() for start in each)
+        self._starts = sorted(start for of_queue in starts.values() for start in of_queue)
         self._users = {
             queue
             for queue, row in self.rows.items()
@@ -182,17 +182,17 @@ class SharedResources:
         if not self.rules:
             return
         tx = self._tx
-        new = {name: rule for name in names if name not in self.usages and (rule := self.rules.of(name))}
-        rows: dict[str, list[LimitStateRow]] = {name: [] for name in new}
-        for part in in_parts(sorted(new)):
+        unloaded = {name: rule for name in names if name not in self.usages and (rule := self.rules.of(name))}
+        rows: dict[str, list[LimitStateRow]] = {name: [] for name in unloaded}
+        for part in in_parts(sorted(unloaded)):
             for row in tx.all("shared_states", resources=part, now=tx.now):
                 rows[row.resource].append(row)
             self._stored |= {row.resource: row.waiting for row in tx.all("shared_turns", resources=part)}
-        for name, rule in new.items():
+        for name, rule in unloaded.items():
             turns = self._turns(name) if self._require_current else ()
             self.usages[name] = SharedUsage(rule, rows[name], turns, tx.now)
         if self._require_current is not None:  # an expired lease may be in a queue that no worker polls
-            full = (row for name in new if self.usages[name].is_full() for row in rows[name])
+            full = (row for name in unloaded if self.usages[name].is_full() for row in rows[name])
             for queue in sorted({row.queue for row in full if row.leased or row.alone}):
                 self._require_current(tx, tx.one("queue_numbered", queue=queue))
 
@@ -283,8 +283,8 @@ def front_of_line(tx: Transaction, resource: str) -> list[Place]:
 def next_call_due(tx: Transaction, task: TaskRow) -> tuple[str | None, float]:
     """Return the resource that a task must ask for next, and the seconds until then."""
     places = tx.all("places_of_task", task_id=task.task_id)
-    waiting = (each for each in places if each.is_waiting and each.due_at > _overdue_before(tx))
-    place = min(waiting, key=lambda each: each.due_at, default=None)
+    waiting = (stored for stored in places if stored.is_waiting and stored.due_at > _overdue_before(tx))
+    place = min(waiting, key=lambda stored: stored.due_at, default=None)
     return (place.resource, max(0, place.due_at - tx.now) / SECOND_US) if place else (None, 0)
 
 
@@ -324,14 +324,16 @@ def next_params(permits: Collection[str], now: int) -> dict[str, object]:
 
 
 class Returns:
-    """Returns permits, and calls one waiting task for each. The constructor only reads.
+    """Gives back the permits of steps that have ended, and wakes one waiting task for each.
+
+    A *permit* counts one running step against a limit (see `permits.py`). The constructor only reads.
 
     The database picks these tasks as it writes, so that concurrent transactions call different ones.
     """
 
     def __init__(self, tx: Transaction, returned: Sequence[SimpleNamespace]) -> None:
         self._returned = returned
-        self._permits = {each.permit: each for each in returned}
+        self._permits = {entry.permit: entry for entry in returned}
         rows = tx.all("queues_next_in_line", **next_params(self._permits, tx.now))
         self._queues = {row.value for row in rows}
 

@@ -10,6 +10,9 @@ may unblock a group must therefore reopen it:
 
 Reopening is always safe, because the limits are checked again before a task starts.
 
+A task's `uses` column lists its resources, each with a *mark* for its access mode (see `resources.py`). A
+queue's `limited` column is the level of checks that its claims make (see `reservations.py`).
+
 Why: docs/decisions/limits.md#claims-examine-groups-not-tasks
 """
 
@@ -170,7 +173,7 @@ def clear_expired_limits(tx: Transaction, queue: int, due: list[LimitStateRow]) 
         tx.write("end_pause", queue=queue, resource=row.resource, kind=row.kind, now=tx.now)
         if row.resource:
             tx.write("end_more", queue=queue, resource=row.resource)
-            tx.save_any("look_again", [Freed(queue, row.resource, 0, 0, 0)])
+            tx.save_any("look_again", [Freed(queue, row.resource, leased=0, alone=0, inside=0)])
     if any(row.resource.startswith(reservations.LANE) for row in due):
         reservations.recheck(tx, queue)
     if due:

@@ -5,6 +5,9 @@ These functions therefore recheck the limits for the tasks at the front of the q
 
 A queue is *stalled* if it has a claimable task, but no worker has claimed a task, sent a heartbeat or ended a
 lease for some time. Tasks blocked by a pause, a limit or a lock are not claimable.
+
+A *lane* holds a queue's tasks of one kind and effect class. A *task group* holds those of a lane that have
+the same priority and need the same resources. Limits are checked per lane and per group, not per task.
 """
 
 from __future__ import annotations
@@ -48,11 +51,14 @@ def held_back(tx: Transaction, queue: QueueRow) -> int:
         *tx.all("open_groups_with_tasks", lanes=lanes, skip=None, limit=2 * bound),
     ]
     capacity.read(groups)
-    after = {
+    # For each group, the sort key behind which its tasks are blocked: "" for all of them, `LAST` for none.
+    blocked_after = {
         group.task_group: "" if capacity.hold(group) else capacity.last_admitted(group.uses)
         for group in groups
     }
-    return _count(tx, [lane.lane for lane in blocked], [pair for pair in after.items() if pair[1] != LAST])
+    return _count(
+        tx, [lane.lane for lane in blocked], [pair for pair in blocked_after.items() if pair[1] != LAST]
+    )
 
 
 def needing_effects(tx: Transaction, caller: Caller, queue: QueueRow) -> dict[str, int]:
@@ -68,7 +74,7 @@ def needing_effects(tx: Transaction, caller: Caller, queue: QueueRow) -> dict[st
     for lane in tx.all("lanes_of_queue", queue=queue.queue):
         if lane.effect not in caller.effects and (caller.kinds is None or lane.kind in caller.kinds):
             lanes.setdefault(lane.effect, []).append(lane.lane)
-    counts = {EFFECT_CLASSES[effect]: _count(tx, lanes[effect], []) for effect in sorted(lanes)}
+    counts = {EFFECT_CLASSES[effect]: _count(tx, lanes[effect], groups=[]) for effect in sorted(lanes)}
     return {name: count for name, count in counts.items() if count}
 
 

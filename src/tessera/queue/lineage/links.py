@@ -1,5 +1,8 @@
 """Load the parent and dependency links of tasks, resolving requeued tasks to their replacements.
 
+Requeuing a failed task creates a new one, its *successor*. A task and its successors form a *lineage*, whose
+first task is the *origin*. Tasks are identified by *serial* (row number).
+
 In this module, a task's *prerequisites* are its children and dependencies. Its *waiters* are its parent and
 the tasks that depend on it.
 """
@@ -39,8 +42,9 @@ class Links:
         self.lineages = Lineages(tx)
         self.rows: dict[int, TaskRow] = {}
         self._links: dict[int, list[Link]] = {}  # by waiter, oldest prerequisite first
-        self._undone: dict[int, int] = {}  # the predecessors of undone retries from the failure
-        self._incomplete: set[int] = set()
+        # The predecessor of each retry with `from_failure` or `on_change` that was cancelled unstarted.
+        self._undone: dict[int, int] = {}
+        self._incomplete: set[int] = set()  # the tasks of which a child or dependency was removed
         self._without_output: set[int] = set()
 
     def load(self, serials: Iterable[int]) -> list[TaskRow]:
@@ -84,15 +88,15 @@ class Links:
 
         If one of them failed and was requeued, its current replacement is returned instead.
         """
-        found: dict[int, Prerequisite] = {}
+        by_key: dict[int, Prerequisite] = {}
         for link in self._links[task.serial]:
             row = self.rows[link.prerequisite]
             if row.state in FAILED:
                 row = self.current(row.serial)
             # Among the children in one lineage, only the newest counts.
             key = self.lineages.origin(row.serial) if link.is_child else row.serial
-            found[key] = Prerequisite(row, bool(link.is_child))
-        return list(found.values())
+            by_key[key] = Prerequisite(row, bool(link.is_child))
+        return list(by_key.values())
 
     def lacks_input(self, task: TaskRow, needed: Sequence[Prerequisite]) -> bool:
         """Return True if a task cannot run again because retention has deleted data that it needs.
@@ -112,8 +116,8 @@ class Links:
             if row.state == CANCELLED and row.requeued_from and not row.attempts
         }
         if unstarted:
-            found = self._tx.all("retried_from_failure", serials=json_text(sorted(unstarted)))
-            undone = {row.value: unstarted[row.value] for row in found}
+            retries = self._tx.all("retried_from_failure", serials=json_text(sorted(unstarted)))
+            undone = {row.value: unstarted[row.value] for row in retries}
             self._undone |= undone
             self.load_rows(undone.values())
             self._load_undone([*undone.values()])
@@ -125,12 +129,14 @@ class Links:
         self._incomplete |= {
             item.value for item in tx.all("with_missing_inputs", serials=json_text(lineages))
         }
+        # Earlier releases did not copy dependencies to a successor, so they may be stored under a
+        # predecessor.
         heirs = {self.lineages.with_dependencies(row): row.serial for row in rows}
         if not any(row.children or row.dependencies or row.serial not in heirs for row in rows):
             return
-        found: list[Link] = tx.all("prerequisites_of", serials=json_text(sorted({*serials, *heirs})))
-        own = set(serials)
-        links = [link for link in found if link.waiter in own or not link.is_child]
+        all_links: list[Link] = tx.all("prerequisites_of", serials=json_text(sorted({*serials, *heirs})))
+        requested = set(serials)
+        links = [link for link in all_links if link.waiter in requested or not link.is_child]
         for link in links:
             self._links[heirs.get(link.waiter, link.waiter)].append(link)
         linked = {link.prerequisite for link in links}
@@ -158,6 +164,7 @@ def waiters_of(
         wanted.update(lineages.serials(serial))
     mask = sum(1 << state for state in waiter_states)
     links: list[Link] = tx.all("waiters_of", serials=json_text(sorted(wanted)), states=mask)
+    # Among a parent's children in one lineage, the last link replaces the earlier ones.
     effective = {
         (link.waiter, lineages.origin(link.prerequisite) if link.is_child else link.prerequisite): link
         for link in links

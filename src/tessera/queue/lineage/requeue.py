@@ -3,6 +3,10 @@
 `selection.py` chooses the tasks to requeue. `Succession` creates their successors, and links each into the
 workflow in place of the original task. The bulk operation `requeue_tasks` uses both too.
 
+A task and its successors form a *lineage*, identified by its *origin*: the serial (row number) of its first
+task. A task's *prerequisites* are its children and dependencies, and its *waiters* are its parent and
+dependents.
+
 Why: docs/decisions/leases-and-claims.md#commands-are-safe-to-repeat
 Why: docs/decisions/leases-and-claims.md#a-successor-takes-the-failed-tasks-place
 """
@@ -92,9 +96,9 @@ class Succession:
         self._depths: dict[str, int] = {}
         self._pending: Counter[tuple[str, bool]] = Counter()  # added waits, by (waiter's id, is_child)
         self._waiters: set[int] = set()
-        self._members: list[tuple[str, int, int, str]] = []  # the rows of `follow_members`
+        self._members: list[tuple[str, int, int, str]] = []  # parameters that update groups of children
         self._held_back: set[int] = set()  # the ready tasks among `_waiters` that must wait again
-        self._unblocked: dict[int, DependencyQuestion] = {}  # those that were parked because of a failure
+        self._unblocked: dict[int, DependencyQuestion] = {}  # the waiters that had asked about the failure
         if self._selected:
             self._replace_in_waiting_tasks(tx)
         selected = self._selected.values()
@@ -156,8 +160,8 @@ class Succession:
         for row in map(rows.__getitem__, sorted(self._waiters)):
             added = self._pending[row.task_id, True], self._pending[row.task_id, False]
             after = transitions.held_back(row, *added)
-            if asked := self._unblocked.get(row.serial):
-                after = blocked_tasks.resume(tx, row, after, asked)
+            if question := self._unblocked.get(row.serial):
+                after = blocked_tasks.resume(tx, row, after, question)
             elif row.serial in self._held_back:
                 after = transitions.waiting_again(after, tx.now)
                 tasks.move(tx, row, after, "held_back", key_id)
@@ -167,7 +171,8 @@ class Succession:
         tx.save_all("save_task", changed)
         saved |= {row.serial: row for row in changed}
         waiters = [
-            replace(each, task=saved.get(each.task.serial, each.task)) for each in self._cancellation.waiters
+            replace(waiter, task=saved.get(waiter.task.serial, waiter.task))
+            for waiter in self._cancellation.waiters
         ]
         write_cancellation(tx, replace(self._cancellation, waiters=waiters), SUPERSEDED, key_id)
         data = {
@@ -189,16 +194,17 @@ class Succession:
         self._resets.write()
 
     def _replace_in_waiting_tasks(self, tx: Transaction) -> None:
+        """Make the unfinished parents and dependents of the selected tasks wait for their successors."""
         waiters = waiters_of(tx, self._links.lineages, self._selected, READY, LEASED, WAITING)
         serials = {link.waiter for links in waiters.values() for link in links}
         self._links.load_rows(serials)
-        concurrent = suspensions.of_tasks(tx, serials)
+        waits_by_serial = suspensions.of_tasks(tx, serials)
         rows = self._links.rows
         for origin, links in waiters.items():
             new_id = self._selected[origin].new.task_id
             for link in links:
                 waiter = rows[link.waiter]
-                waits = concurrent.get(waiter.serial)
+                waits = waits_by_serial.get(waiter.serial)
                 if waits is not None and link.is_child:
                     self._members.append((waiter.task_id, waiter.serial, origin, new_id))
                 elif not takes_successor(waiter, waits):
@@ -211,30 +217,31 @@ class Succession:
                     self._adopt(waiter.task_id, new_id)
                 else:
                     self._old_links.append((link.prerequisite, waiter.serial))
-                    self._link(_NewLink(waiter.task_id, new_id, 0), is_pending=True)
+                    self._link(_NewLink(waiter.task_id, new_id, is_child=0), is_pending=True)
         self._links.load_rows(dependency for dependency, _ in self._old_links)
         replaced = {(rows[dependency].task_id, dependent) for dependency, dependent in self._old_links}
-        for asked in blocked_tasks.open_questions(tx, map(rows.__getitem__, self._waiters)):
-            if (json.decode(asked.subject or "{}").get("task"), asked.serial) in replaced:
-                self._unblocked[asked.serial] = asked
+        for question in blocked_tasks.open_questions(tx, map(rows.__getitem__, self._waiters)):
+            if (json.decode(question.subject or "{}").get("task"), question.serial) in replaced:
+                self._unblocked[question.serial] = question
 
     def _inherit(self, selected: Selected) -> transitions.NewTask:
+        """Link a successor to the failed task's children and dependencies, and return the task to insert."""
         new_id = selected.new.task_id
         for prerequisite in selected.prerequisites:
             origin = self._links.lineages.origin(prerequisite.task.serial)
-            later = self._selected.get(origin)
+            requeued = self._selected.get(origin)
             if prerequisite.is_child and new_id in self._with_waits:
-                child_id = prerequisite.task.task_id if later is None else later.new.task_id
+                child_id = prerequisite.task.task_id if requeued is None else requeued.new.task_id
                 self._members.append((new_id, selected.source.serial, origin, child_id))
-            if later is None or not (
-                prerequisite.is_child or prerequisite.task.serial == later.source.serial
+            if requeued is None or not (
+                prerequisite.is_child or prerequisite.task.serial == requeued.source.serial
             ):
                 link = _NewLink(new_id, prerequisite.task.task_id, int(prerequisite.is_child))
                 self._link(link, is_pending=prerequisite.task.state not in ENDED)
             elif prerequisite.is_child:
-                self._adopt(new_id, later.new.task_id)
+                self._adopt(new_id, requeued.new.task_id)
             else:
-                self._link(_NewLink(new_id, later.new.task_id, 0), is_pending=True)
+                self._link(_NewLink(new_id, requeued.new.task_id, is_child=0), is_pending=True)
         # A task with concurrent waits starts beside its children, and then declares what it waits for.
         return replace(
             selected.new,
@@ -244,9 +251,10 @@ class Succession:
         )
 
     def _adopt(self, parent_id: str, child_id: str) -> None:
+        """Make a successor the child of `parent_id`, which then waits for it."""
         # the child's position in a task tree is already fixed
         if child_id in self._parents or child_id in self._depths:
-            self._link(_NewLink(parent_id, child_id, 1), is_pending=True)
+            self._link(_NewLink(parent_id, child_id, is_child=1), is_pending=True)
             return
         self._parents[child_id] = parent_id
         self._depths[child_id] = self._depths.setdefault(parent_id, 0) + 1
@@ -255,7 +263,7 @@ class Succession:
     def _link(self, link: _NewLink, *, is_pending: bool) -> None:
         if link not in self._new_links:
             self._new_links.add(link)
-            self._pending[link.waiter_id, bool(link.is_child)] += is_pending
+            self._pending[link.waiter_id, bool(link.is_child)] += 1 if is_pending else 0
 
     def _write_links(self, tx: Transaction) -> None:
         parks = self._inputs | {task_id: source.parks for task_id, source in self._with_waits.items()}
@@ -268,13 +276,14 @@ class Succession:
             )
             for new in self._new
         ]
+        # Only successors with a parent, pending children or earlier answers need the update.
         if places := [place for place in places if any(place[1:])]:
             tx.write("place_successors", places=json_text(places))
         if self._old_links:
             tx.write("unlink_dependencies", links=json_text(self._old_links))
         if self._new_links:
             tx.save_all("link_task", sorted(self._new_links))
-        linked = {task_id for link in self._new_links for task_id in link[:2]}
+        linked = {task_id for link in self._new_links for task_id in (link.waiter_id, link.prerequisite_id)}
         linked.update(self._parents.values())
         linked.update(self._links.rows[dependency].task_id for dependency, _ in self._old_links)
         if linked:

@@ -1,4 +1,7 @@
-"""Row types returned by the statements in `statements.sql`."""
+"""Row types for requeuing tasks, returned by the statements in `statements.sql`.
+
+A `serial` is a task's row number.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,10 @@
 """Select the tasks to requeue, and reject those that cannot run again (their input is gone, say).
 
 Tasks are loaded in bulk, so the number of queries does not depend on the number of tasks.
+
+Requeuing a task creates a new one, its *successor*. A task and its successors form a *lineage*, identified by
+its *origin*: the serial (row number) of its first task. A task's *brief* is its input. With `from_failure`, a
+durable task follows a *plan* that says which of its recorded steps to discard (see `step_history.py`).
 """
 
 from __future__ import annotations
@@ -212,15 +216,15 @@ class Selection:
         parents = list(self.selected.values())
         origin = self.links.lineages.origin
         while parents:
-            blaming = self._died_of_children(parents)
+            handled_by_parent = self._died_of_children(parents)
             children = [
-                (link.task, parent.source.serial in blaming)
+                (link.task, parent.source.serial in handled_by_parent)
                 for parent in parents
                 for link in parent.prerequisites
                 if link.is_child
                 and link.task.state in FAILED
                 and (
-                    _is_blamed(link.task, blaming.get(parent.source.serial))
+                    _is_blamed(link.task, handled_by_parent.get(parent.source.serial))
                     or _cancelled_together(parent.source, link.task)
                     or (parent.plan and origin(link.task.serial) in parent.plan.retried)
                 )
@@ -252,6 +256,7 @@ class Selection:
         return self.cleanups.plan(source) if self.cleanups.has_begun(source) else None
 
     def _note_handlers(self, source: TaskRow, brief: briefs.Brief) -> None:
+        """For a preview, record what the task's exception handlers did, if that affects a plain retry."""
         plan = self._plans.get(self.links.with_history(source).serial)
         if self.cleanups.has_begun(source):
             steps = self.cleanups.plan(source).steps or None
@@ -278,14 +283,18 @@ class Selection:
     def _died_of_children(self, parents: Iterable[Selected]) -> dict[int, set[str]]:
         """Map each parent that died of its children to the ids of those whose failure it has handled."""
         serials = [
-            each.source.serial for each in parents if each.source.state == DEAD and each.source.children
+            parent.source.serial
+            for parent in parents
+            if parent.source.state == DEAD and parent.source.children
         ]
+        # The output of such a parent begins with these fields, and may also have a list named "handled".
         start = json_text(FAILED_CHILDREN).removesuffix("}")
         rows = self._tx.all("died_with_output", serials=json_text(serials), start=start) if serials else []
         listed = {row.serial: json.decode(row.output).get("handled", []) for row in rows}
         return {serial: set(map(str, ids)) for serial, ids in listed.items() if isinstance(ids, list)}
 
     def _without_prerequisite(self) -> dict[str, str]:
+        """Warn about each selected task that has a failed child or dependency which is not selected."""
         origin = self.links.lineages.origin
         return {
             selected.new.task_id: (
@@ -301,6 +310,7 @@ class Selection:
         }
 
     def _left_behind(self) -> dict[str, str]:
+        """Warn about each parent or dependent that will not get the result of a successor."""
         if not self.selected:
             return {}
         lineages = self.links.lineages
@@ -328,6 +338,7 @@ class Selection:
         }
 
     def _add_unnamed(self, task: TaskRow, *, is_listed: bool = True) -> bool:
+        """Select a related task. If it cannot be requeued, record the reason and return False."""
         try:
             self.add(task, is_listed=is_listed)
         except TesseraError as error:
@@ -382,10 +393,12 @@ def _warning(waiter: TaskRow, requeued_id: str) -> str:
 
 
 def _is_blamed(child: TaskRow, handled: set[str] | None) -> bool:
+    """Return True if a parent died of failed children, and had not handled this child's failure."""
     return handled is not None and child.task_id not in handled
 
 
 def _cancelled_together(parent: TaskRow, child: TaskRow) -> bool:
+    """Return True if a child was cancelled only because its parent has ended."""
     if parent.state == DEAD:
         return (child.state, child.cancel_reason) == (CANCELLED, PARENT_ENDED)
     same_end = (parent.updated_at, parent.cancel_reason) == (child.updated_at, child.cancel_reason)

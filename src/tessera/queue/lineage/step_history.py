@@ -1,15 +1,17 @@
-"""Decide which recorded steps of a requeued durable task its successor may keep.
+"""Decide which recorded steps a durable task keeps when it is requeued.
 
-The successor gets a copy of all steps. With `from_failure`, further steps withdraw those in the task's *retry
-plan*, which lists what the task must discard to continue from its failure. A task's clean-up task continues
-the same steps, so `Cleanups` ensures that only one of the two runs.
+A durable task records the result of each *call* (a step, a wait or a child task), and reuses them when it
+runs again. Requeuing creates a new task, the *successor*, with a copy of all these records.
 
-Only a worker knows which calls the exception handlers made, so it records the plan when the task fails.
+With `from_failure`, the failed calls must run again, and those of the exception handlers must be forgotten.
+Only the worker knows which they are, so it records them as a *retry plan* when the task fails. `plans_of`
+reads the plan, and `withdrawals` builds the extra steps that tell the successor to ignore those records.
+
+A cancelled or crashed task runs its `finally` blocks in a separate *clean-up task*, which continues from the
+same steps. `Cleanups` ensures that the clean-up and the successor do not both run.
 
 Why: docs/decisions/waits.md#a-retry-from-the-failure-follows-a-plan
 Why: docs/decisions/waits.md#clean-up-is-a-separate-task
-
-Why: docs/decisions/waits.md#a-retry-from-the-failure-follows-a-plan
 """
 
 from __future__ import annotations
@@ -75,8 +77,10 @@ class Plan(Struct, frozen=True):
     """A task's retry plan.
 
     Attributes:
-        retried: The children of the failed calls, by the origins of their lineages.
-        dropped: The children that the handlers started, by the origins of their lineages.
+        items: The calls to run again or to discard.
+        retried: The children of the failed calls. Each is the serial (row number) of the original child,
+            even if that was requeued since.
+        dropped: The children that the handlers started, identified in the same way.
     """
 
     items: list[Item] = []
@@ -97,13 +101,14 @@ class Plan(Struct, frozen=True):
 def plans_of(tx: Transaction, serials: Sequence[int]) -> dict[int, Plan]:
     """Return the plans of the given tasks, by serial. A plan expires when its task records another call."""
     outputs: defaultdict[int, list[str]] = defaultdict(list)
+    # `event` is an SQL `LIKE` pattern for the entries of a task's history, whose `detail` has a "type".
     for row in tx.all("retry_plans", serials=json_text(serials), event='%"type"%'):
         outputs[row.serial].append(row.output)
     plans = {}
     for serial, texts in outputs.items():
-        if items := _latest(texts):
-            retried = _children(tx, serial, [item.group for item in items if not item.discarded])
-            dropped = _children(tx, serial, [item.group for item in items if item.discarded])
+        if items := _last_complete_plan(texts):
+            retried = _children_in_groups(tx, serial, [item.group for item in items if not item.discarded])
+            dropped = _children_in_groups(tx, serial, [item.group for item in items if item.discarded])
             plans[serial] = Plan(items, retried, dropped)
     return plans
 
@@ -115,7 +120,11 @@ def predates_plans(task: TaskRow) -> bool:
 
 
 def withdrawals(task_id: str, plan: Plan) -> Iterator[SimpleNamespace]:
-    """Yield the steps that apply a plan to the successor `task_id`. An undo needs at least one."""
+    """Yield the steps that apply a plan to the successor `task_id`.
+
+    Even an empty plan yields one step. It marks the successor as a retry from the failure, so that the retry
+    can be undone by cancelling the successor before it starts.
+    """
     for part in split(plan.items or [Item()]):
         key = f"discarded:{part.number}:{task_id}"
         entries = [item.entry for item in part.items if item.entry]
@@ -125,11 +134,12 @@ def withdrawals(task_id: str, plan: Plan) -> Iterator[SimpleNamespace]:
 
 
 def decision(task_id: str, on_change: str) -> SimpleNamespace:
-    """Return the step that specifies how the successor `task_id` gets past the stop of its replay."""
+    """Return the step that tells the successor `task_id` what to do if its code and its steps differ."""
     return _step(task_id, DECISION_PREFIX + task_id, "decision", "null", json_text(on_change))
 
 
 def _step(task_id: str, key: str, name: str, detail: str, output: str) -> SimpleNamespace:
+    """Return the column values of a step that the store itself adds to a task."""
     documents = b"[]", detail.encode(), output.encode()
     size = sum(map(len, documents)) + STEP_OVERHEAD_BYTES
     sha256 = step_hash(key, *documents)
@@ -138,7 +148,7 @@ def _step(task_id: str, key: str, name: str, detail: str, output: str) -> Simple
     )
 
 
-def _latest(outputs: list[str]) -> list[Item]:
+def _last_complete_plan(outputs: list[str]) -> list[Item]:
     """Return the last plan that a worker has written completely."""
     complete: list[Item] = []
     items: list[Item] = []
@@ -155,7 +165,7 @@ def _latest(outputs: list[str]) -> list[Item]:
     return complete
 
 
-def _children(tx: Transaction, serial: int, groups: list[str]) -> frozenset[int]:
+def _children_in_groups(tx: Transaction, serial: int, groups: list[str]) -> frozenset[int]:
     names = [*filter(None, groups)]
     rows = tx.all("members_of_groups", serial=serial, names=json_text(names)) if names else []
     return frozenset(row.origin for row in rows)
@@ -169,33 +179,43 @@ class Cleanups:
         self._links = links
         self._current: dict[int, TaskRow] = {}  # by the serial of the cancelled or crashed task
         self._begun: set[int] = set()  # the tasks whose clean-up may have had an effect
-        self._calls: defaultdict[int, dict[Item, None]] = defaultdict(dict)  # those effects
-        self._are_cleanups: set[int] = set()
+        self._calls: defaultdict[int, dict[Item, None]] = defaultdict(dict)  # its calls, as an ordered set
+        self._are_cleanups: set[int] = set()  # the loaded tasks that are themselves clean-up tasks
         self.superseded: dict[int, TaskRow] = {}  # the clean-up tasks that must no longer run, by serial
 
     def load(self, sources: Sequence[TaskRow]) -> None:
         """Read the clean-up tasks of finished tasks."""
         tx = self._tx
         lineages = self._links.lineages
-        first = {row.serial: lineages.original_id(row) for row in sources}
-        prefixed = [serial for serial, task_id in first.items() if task_id.startswith(CLEANUP_PREFIX)]
+        original_ids = {row.serial: lineages.original_id(row) for row in sources}
+        prefixed = [serial for serial, task_id in original_ids.items() if task_id.startswith(CLEANUP_PREFIX)]
         self._are_cleanups |= self._with_step("cancelled", prefixed)
-        ended = {row.serial: self._links.with_history(row) for row in sources}
-        failed = {cleanup_id(row.task_id): serial for serial, row in ended.items() if row.state in FAILED}
-        if not failed:
+        history_owners = {row.serial: self._links.with_history(row) for row in sources}
+        owner_by_cleanup_id = {
+            cleanup_id(row.task_id): serial for serial, row in history_owners.items() if row.state in FAILED
+        }
+        if not owner_by_cleanup_id:
             return
-        named = tasks.named(tx, failed)
-        self._begun.update(failed[each] for each in removed_tasks.named(tx, failed.keys() - named.keys()))
-        self._links.load(row.serial for row in named.values())
-        current = {failed[task_id]: self._links.current(row.serial) for task_id, row in named.items()}
+        stored_cleanups = tasks.named(tx, owner_by_cleanup_id)
+        # A clean-up task that retention has removed may have run.
+        self._begun.update(
+            owner_by_cleanup_id[removed_id]
+            for removed_id in removed_tasks.named(tx, owner_by_cleanup_id.keys() - stored_cleanups.keys())
+        )
+        self._links.load(row.serial for row in stored_cleanups.values())
+        current = {
+            owner_by_cleanup_id[task_id]: self._links.current(row.serial)
+            for task_id, row in stored_cleanups.items()
+        }
         serials = [row.serial for row in current.values()]
         cleaning = self._with_step("cleaning", serials)
         self._begun.update(serial for serial, row in current.items() if row.serial in cleaning)
         self._current |= current
         if cleaning:
             owners = {row.serial: serial for serial, row in current.items()}
+            # `started` is an SQL `LIKE` pattern for a step's `detail`.
             for call in tx.all("cleanup_calls", serials=json_text(sorted(cleaning)), started='%"started"%'):
-                self._calls[owners[call.serial]][_discarded(call)] = None
+                self._calls[owners[call.serial]][_discarded_item(call)] = None
 
     def check(
         self, source: TaskRow, selected: Container[int], *, from_scratch: bool, from_failure: bool
@@ -233,11 +253,12 @@ class Cleanups:
             self.superseded[cleanup.serial] = cleanup
 
     def _with_step(self, key: str, serials: list[int]) -> set[int]:
+        """Return those of `serials` whose task has recorded a step with this key."""
         rows = self._tx.all("with_step", serials=json_text(serials), key=key) if serials else []
         return {row.value for row in rows}
 
 
-def _discarded(call: RecordedCall) -> Item:
+def _discarded_item(call: RecordedCall) -> Item:
     match json.decode(call.detail):
         case {"call": {"key": str(key)}}:
             return Item(call.name, discarded=key)

@@ -1,7 +1,10 @@
 """Park a task that needs a failed one, and resume it when that one is retried.
 
-The store asks the question itself, so no worker ever gets the task. The answer "run" waives that
-one failure.
+A task that lists others in `needs` may start only if they succeed. It is *marked* with a label that says so.
+If one of them fails, the task is *parked*: it waits for a person to answer a question. The store asks that
+question itself, so no worker ever gets the task. The answer "run" waives that one failure.
+
+A task's *serial* is its row number, and its *lineage* is the chain of its retries.
 
 Why: docs/decisions/leases-and-claims.md#the-store-enforces-needs
 """
@@ -73,9 +76,11 @@ def questions(tx: Transaction, serials: Sequence[int]) -> list[DependencyQuestio
 
 def waived(tx: Transaction, rows: Iterable[TaskRow]) -> set[tuple[int, str | None]]:
     """Return the serial of each task whose question was answered with "run", and that question's blocker."""
-    asked = questions(tx, [task.serial for task in rows if task.parks])
-    answered = (each for each in asked if each.input == json_text(needs.RUN))
-    return {(each.serial, msgspec.json.decode(each.subject or "{}").get("task")) for each in answered}
+    all_questions = questions(tx, [task.serial for task in rows if task.parks])
+    answered = (question for question in all_questions if question.input == json_text(needs.RUN))
+    return {
+        (question.serial, msgspec.json.decode(question.subject or "{}").get("task")) for question in answered
+    }
 
 
 def blocked_by(tx: Transaction, waiting: Iterable[TaskRow], failed: Mapping[int, int]) -> dict[int, Blocker]:
@@ -96,14 +101,14 @@ def blocked_by(tx: Transaction, waiting: Iterable[TaskRow], failed: Mapping[int,
         link for link in links if link.dependent in marked and (link.dependent, link.task_id) not in exempt
     ]
     serials = {link.dependency for link in links}
-    known = lineages.Lineages(tx, serials)
+    loaded_lineages = lineages.Lineages(tx, serials)
     title_of = handover.titles_of(tx, sorted(serials))
     return {
         link.dependent: failure(
             title_of[link.dependency], link.task_id, outcome_of(failed[link.dependency]), link.task_id
         )
         for link in links
-        if is_needed(marked[link.dependent], link.task_id, link.dependency, known)
+        if is_needed(marked[link.dependent], link.task_id, link.dependency, loaded_lineages)
     }
 
 
@@ -117,7 +122,7 @@ def park_new(tx: Transaction, task_ids: list[str], failed: Mapping[int, int]) ->
 def park(tx: Transaction, before: TaskRow, counted: TaskRow, blocker: Blocker) -> None:
     """Park a ready or waiting task. `counted` is its row with the current counts of unfinished relatives."""
     after = transitions.parked(
-        replace(counted, revision=before.revision), tx.now, blocker.question, None, None
+        replace(counted, revision=before.revision), tx.now, blocker.question, key_id=None, resume_within=None
     )
     subject: Subject = {"task": blocker.task_id} if blocker.task_id else {}
     if label_text.value_of(before.labels, task_addresses.SENDER):
@@ -146,7 +151,9 @@ def open_questions(tx: Transaction, rows: Iterable[TaskRow]) -> list[DependencyQ
     """Return the question of each of the tasks that is blocked."""
     parks = {task.serial: task.parks for task in rows if task.wait_reason == INPUT and is_marked(task)}
     return [
-        each for each in questions(tx, [*parks]) if each.input is None and each.park == parks[each.serial]
+        question
+        for question in questions(tx, [*parks])
+        if question.input is None and question.park == parks[question.serial]
     ]
 
 

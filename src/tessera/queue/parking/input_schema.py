@@ -39,12 +39,13 @@ _DEFINITIONS: Final = "#/$defs/"
 _LEVELS_MAX: Final = 40
 _ANNOTATIONS: Final = frozenset({"$ref", "title", "description", "default", "examples", "deprecated"})
 # Pydantic's pattern for `Decimal` needs lookahead. The second pattern matches decimal numbers without it.
-_DECIMAL: Final = (r"^(?!^[-+.]*$)[+-]?0*\d*\.?\d*$", r"^[+-]?(\d+\.?\d*|\.\d+)$")
+_PYDANTIC_DECIMAL: Final = r"^(?!^[-+.]*$)[+-]?0*\d*\.?\d*$"
+_PLAIN_DECIMAL: Final = r"^[+-]?(\d+\.?\d*|\.\d+)$"
 
 
 def validate_schema(schema: str, where: str = "input_schema") -> None:
     """Raise `InvalidRequest` if a JSON Schema is invalid or could be too expensive to evaluate."""
-    names = _names(msgspec.json.decode(schema))
+    names = _all_keys(msgspec.json.decode(schema))
     if not _REFERENCES.isdisjoint(names):
         raise InvalidRequest(f"{where}: references are not allowed; replace each `$ref` with its target")
     if not _UNEVALUATED.isdisjoint(names):
@@ -77,16 +78,21 @@ def _explained(error: Any, schema: Any) -> str:
         fitting = [
             errors
             for errors in branches
-            if not any(len(each.instance_path) == depth and each.schema_path[-1] == "type" for each in errors)
+            if not any(
+                len(violation.instance_path) == depth and violation.schema_path[-1] == "type"
+                for violation in errors
+            )
         ]
         if not fitting:
-            reasons = dict.fromkeys(errors[0].message + _fields(errors[0], schema) for errors in branches)
+            reasons = dict.fromkeys(
+                errors[0].message + _fields_hint(errors[0], schema) for errors in branches
+            )
             return f"{_path(error.instance_path)}: {', and '.join(reasons)}"
         error = min(fitting, key=len)[0]
-    return f"{_path(error.instance_path)}: {error.message}{_fields(error, schema)}"
+    return f"{_path(error.instance_path)}: {error.message}{_fields_hint(error, schema)}"
 
 
-def _fields(error: Any, schema: Any) -> str:
+def _fields_hint(error: Any, schema: Any) -> str:
     """Return a hint that lists an object's expected fields, to append to a validation error.
 
     Return an empty string unless `error` is about a wrong type, a missing field or an unknown field.
@@ -114,7 +120,7 @@ def template(schema: str | None) -> str:
     In the template, `…` marks a value to fill in and `|` separates alternatives. Objects show their first
     few fields, starting with the required ones.
     """
-    return _template(None if schema is None else msgspec.json.decode(schema), 0)
+    return _template(None if schema is None else msgspec.json.decode(schema), depth=0)
 
 
 def _template(schema: Any, depth: int) -> str:
@@ -149,7 +155,7 @@ def _path(steps: list[str | int]) -> str:
     return "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in steps)
 
 
-def _names(schema: object) -> set[str]:
+def _all_keys(schema: object) -> set[str]:
     """Return every object key in a schema.
 
     The search uses no recursion, so deep nesting cannot overflow the stack.
@@ -186,6 +192,7 @@ def _validator(schema: str, where: str = "input_schema") -> Any:
 def stored_text(document: Raw, where: str) -> str | None:
     """Return the text to store for a schema, or None if it is null. Raise `InvalidRequest` if too large."""
     text = optional_document(document, where, INPUT_SCHEMA_BYTES_MAX)
+    # Only schemas with properties, definitions or a lookahead pattern are rewritten.
     if text is None or not any(word in text for word in ('"properties"', '"$defs"', "(?!")):
         return text
     try:
@@ -223,8 +230,8 @@ def _inlined(schema: Any, where: str) -> Any:
         if not isinstance(part, dict):
             return part
         result = {key: copy(item, outer) for key, item in part.items()}
-        if result.get("pattern") == _DECIMAL[0]:
-            result["pattern"] = _DECIMAL[1]
+        if result.get("pattern") == _PYDANTIC_DECIMAL:
+            result["pattern"] = _PLAIN_DECIMAL
         name = str(part.get("$ref")).removeprefix(_DEFINITIONS)
         if part.get("$ref") != _DEFINITIONS + name or name not in definitions or name in outer:
             return result

@@ -55,6 +55,7 @@ def refuse_in_client(answer: Any) -> None:
     """
     match answer:
         case {"commit": str(commit), "decision": "approve" | "reject" | "request-changes", **others}:
+            # A commit id is a SHA-1 or SHA-256 hash in hex.
             if len(commit) in (40, 64) and others.keys() <= {"comment", "comments"} and is_agents_process():
                 raise _from_agent()
 

@@ -1,4 +1,9 @@
-"""Store questions and answers, and resume a waiting task when its question is answered."""
+"""Store questions and answers, and resume a waiting task when its question is answered.
+
+A task that has ended its lease to wait for an answer is *parked*. `task.parks` counts how often that
+happened, so it is also the number (`park`) under which the current question, its schema and its answer are
+stored. A question's *subject* holds details for programs, such as the ids of the tasks under review.
+"""
 
 from __future__ import annotations
 
@@ -91,14 +96,16 @@ def resumption(
     if task.due is not None and task.due <= tx.now:
         raise Overdue(partial(overdue.process_task, task.serial))
     schema = tx.one("schema_of_park", serial=task.serial, park=task.parks)
-    known = tx.one("question_of_park", serial=task.serial, park=task.parks)
-    asked: ParkQuestion = known or ParkQuestion(runtime.new_id("q_"), None, None)
+    stored = tx.one("question_of_park", serial=task.serial, park=task.parks)
+    question: ParkQuestion = stored or ParkQuestion(runtime.new_id("q_"), None, None)
     if schema is not None and not withdraws:
-        purpose, subject = meaning_of(asked.purpose, asked.subject)
+        purpose, subject = meaning_of(question.purpose, question.subject)
         if purpose == "review":
             review_authors.refuse(tx, caller, worker, task, subject.get("tasks", "").split())
         input_schema.validate_input(document, schema.value, where)
-    return Resumption(task, transitions.started(task, tx.now), document, asked.question_id, known is not None)
+    return Resumption(
+        task, transitions.started(task, tx.now), document, question.question_id, stored is not None
+    )
 
 
 def write_resumption(
@@ -111,7 +118,7 @@ def write_resumption(
     if not resumed.has_stored_question:
         parked = question_values(task, task.parked_by, task.park_reason or "", None, task.parks)
         tx.write("insert_question", question_id=resumed.question_id, now=task.updated_at, **parked)
-    write_answer(tx, caller, resumed.question_id, None, worker, withdraws)
+    write_answer(tx, caller, resumed.question_id, answer=None, worker=worker, withdraws=withdraws)
     tasks.move(tx, task, resumed.after, "resumed", caller.key_id, park=task.parks)
 
 

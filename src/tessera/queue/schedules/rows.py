@@ -1,4 +1,4 @@
-"""Row types returned by the statements in `statements.sql`."""
+"""Row types for schedules, returned by the statements in `statements.sql`."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ class ScheduleRow(Row, frozen=True):
     name: str
     revision: int
     queue: int
-    task: str
+    task: str  # the JSON template of the tasks that it creates
     cron: str | None
     timezone: str
     every_seconds: int | None
     missed: str
     overlap: str
     paused: int
-    settled_at: int
+    settled_at: int  # the due times up to this one have been processed
     next_at: int | None
     last_task_id: str | None
 

@@ -127,8 +127,8 @@ def _changed(before: ScheduleRow | None, request: DefineSchedule, now: int) -> S
     """
     if before is None:
         if request.task == NULL:
-            needs = "a task (queue, kind, brief), and cron or every_seconds"
-            raise NotFound(f"schedule {request.name} does not exist: to create it, specify {needs}")
+            required = "a task (queue, kind, brief), and cron or every_seconds"
+            raise NotFound(f"schedule {request.name} does not exist: to create it, specify {required}")
         before = ScheduleRow(
             name=request.name,
             revision=-1,
@@ -215,6 +215,7 @@ def process_due_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
         except InvalidRequest as cause:  # for example, a time zone that is unknown on this machine
             invalid.append((row, cause))
             continue
+        # The first 19 characters of the timestamp end with its whole seconds.
         task_ids = [f"{row.name}:{rfc3339(slot)[:19]}Z" for slot in _due_slots(row, times, now)]
         page.append(Slots(replace(row, settled_at=now, next_at=next_slot(times, now)), task_ids))
         room -= max(1, len(task_ids))
@@ -410,11 +411,11 @@ def _unfinished(tx: Transaction, rows: list[ScheduleRow]) -> dict[str, TaskRow]:
         entry.name: entry.task_id
         for entry in tx.all("unfinished_of_schedules", schedules=json_text(previous))
     }
-    found = tasks.tasks_by_id(tx, list(newest.values())) if newest else {}
+    task_rows = tasks.tasks_by_id(tx, list(newest.values())) if newest else {}
     return {
         name: task
         for name, task_id in newest.items()
-        if (task := found.get(task_id)) is not None and task.state not in ENDED
+        if (task := task_rows.get(task_id)) is not None and task.state not in ENDED
     }
 
 

@@ -63,9 +63,9 @@ def latest_slots(times: Times, after: int, until: int, most: int) -> list[int]:
 
     If there are more than `most`, return only the latest `most` times.
     """
-    found = list(islice(takewhile(lambda slot: slot <= until, _slots(times, after)), most + 1))
-    if len(found) <= most:
-        return found
+    slots = list(islice(takewhile(lambda slot: slot <= until, _slots(times, after)), most + 1))
+    if len(slots) <= most:
+        return slots
     start = max(after, _start_of_last(times, until, most))
     return list(deque(takewhile(lambda slot: slot <= until, _slots(times, start)), maxlen=most))
 
@@ -89,8 +89,8 @@ def _slots(times: Times, after: int) -> Iterator[int]:
             yield slot
     assert times.cron is not None
     start = (_EPOCH + timedelta(microseconds=after)).astimezone(_zone(times.timezone))
-    for found in CronSim(cron_syntax.normalized(times.cron), start):
-        slot = int(found.timestamp()) * SECOND_US
+    for moment in CronSim(cron_syntax.normalized(times.cron), start):
+        slot = int(moment.timestamp()) * SECOND_US
         if slot > after:  # in a repeated hour, CronSim returns the first occurrence
             yield slot
 

@@ -100,8 +100,8 @@ def trace_of(tx: Transaction, _runtime: Runtime, task_id: str) -> str | None:
 
     Return None if the task has no `traceparent` or does not exist.
     """
-    found = tx.one("traceparent_of", task_id=task_id)
-    return None if found is None else found.value
+    row = tx.one("traceparent_of", task_id=task_id)
+    return None if row is None else row.value
 
 
 def parse_details(brief: str, place: str) -> Details:

@@ -1,7 +1,8 @@
 """Maintain and search the two indexes that are derived from tasks' labels.
 
-One finds tasks by label, lane and state. The other is each sender's list of the tasks whose ending it has not
-read yet.
+One finds tasks by label, state and *lane* (their queue, kind and effect class). The other has a list for each
+*sender*, an agent that has enqueued tasks under its name: the tasks whose ending it has not read yet. A
+task's *serial* is its row number.
 
 Why: docs/decisions/applications.md#labels
 """
@@ -60,6 +61,7 @@ def candidates(
         [row.value for row in tx.all(statement, label=label, last=last or start, limit=limit, **lanes)]
         for label in labels
     ]
+    # The rarest label has the shortest page or, if all pages are full, the one that reaches furthest.
     serials = min(pages, key=len)
     if len(serials) == limit:
         serials = max(pages, key=lambda page: abs(page[-1] - start))

@@ -39,7 +39,10 @@ def build(
     uses: str | None = None,
     labels: str | None = None,
 ) -> NewTask:
-    """Build a task that has no links, timers or budget yet. `facts` comes from `tasks.fact_values`."""
+    """Build a task that has no links, timers or budget yet. `brief` is its input.
+
+    `facts` has the settings that are stored unchanged, such as the priority, from `tasks.fact_values`.
+    """
     sha256 = briefs.digest(brief)
     title = titles.of_task(title, brief)
     uses = resources.uses_in_queue(tx, queue, uses, labels)
@@ -140,9 +143,9 @@ class Inheritance:
         key = next((self._keys[serial] for serial in lineage if serial in self._keys), None)
         if key is None:
             return new
-        place = new.queue, key.unique_key
-        holder = self._holders.get(place)
-        other = self._taken.get(place)
+        queue_and_key = new.queue, key.unique_key
+        holder = self._holders.get(queue_and_key)
+        other = self._taken.get(queue_and_key)
         if holder is not None and holder.serial not in lineage and holds_key(holder, self._tx.now):
             other = holder.task_id
         if other is not None:
@@ -150,9 +153,11 @@ class Inheritance:
                 f"task {other} holds the same unique key: use that task, or try again after it has ended. "
                 "A task enqueued with `unique_seconds` keeps the key for that long after it succeeds"
             )
-        self._taken[place] = new.task_id
-        before = 0 if holder is None else holder.serial
-        return replace(new, unique_key=key.unique_key, unique_after=key.after_end, unique_before=before)
+        self._taken[queue_and_key] = new.task_id
+        previous_holder = 0 if holder is None else holder.serial
+        return replace(
+            new, unique_key=key.unique_key, unique_after=key.after_end, unique_before=previous_holder
+        )
 
 
 class Move(Struct, frozen=True):
@@ -180,22 +185,22 @@ def moved_keys(tx: Transaction, moving: Sequence[TaskRow]) -> tuple[list[Move], 
     by_serial = {task.serial: task for task in moving}
     keys: list[UniqueKey] = tx.all("keys_of_tasks", serials=json_text(sorted(by_serial))) if moving else []
     moves: dict[tuple[int, str], Move] = {}
-    taken: dict[str, str] = {}
+    conflicts: dict[str, str] = {}
     for key in keys:
         task = by_serial[key.serial]
         # Skip a key that is already in the right queue, or that a claim has freed.
         if key.queue == task.queue or (key.after_end is None and task.attempts):
             continue
         holder = tx.one("key_holders", queue=task.queue, keys=json_text([key.unique_key]))
-        standing = holder if holder is not None and holds_key(holder, tx.now) else None
-        other = moves.get((task.queue, key.unique_key), standing)
+        active_holder = holder if holder is not None and holds_key(holder, tx.now) else None
+        other = moves.get((task.queue, key.unique_key), active_holder)
         if other is not None:
-            taken[task.task_id] = other.task_id
+            conflicts[task.task_id] = other.task_id
         else:
-            before = 0 if holder is None else holder.serial
-            move = Move(key, task.queue, key.unique_key, task.task_id, key.after_end, before)
+            previous_holder = 0 if holder is None else holder.serial
+            move = Move(key, task.queue, key.unique_key, task.task_id, key.after_end, previous_holder)
             moves[task.queue, key.unique_key] = move
-    return [move for _, move in sorted(moves.items())], taken
+    return [move for _, move in sorted(moves.items())], conflicts
 
 
 def validate_uniqueness(spec: TaskSpec) -> None:

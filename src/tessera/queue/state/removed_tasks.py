@@ -1,5 +1,8 @@
 """Look up what remains after retention removes a task: its id, idempotency keys, receipts and ending.
 
+*Retention* deletes old tasks. It keeps a small row for each, so that the id stays reserved, and a worker that
+repeats a submit still gets its original *receipt* (the proof that its result was accepted).
+
 Why: docs/decisions/retention.md#what-remains-of-a-task
 """
 
@@ -28,6 +31,7 @@ KEY_BYTES: Final = 16  # length of the stored prefix of a key's SHA-256
 # A generated task id: a UUIDv7 in hex. Its first byte is lower than any ASCII letter or digit.
 _GENERATED_ID = re.compile(r"t_([0-2][0-9a-f]{31})")
 ENDING_FIELD: Final = "ending"  # of a `NotFound` error
+# The prefixes of the texts ("facts") that retention keeps: a task's replacement, and its outcome.
 RETRY_FACT: Final = "retry "
 OUTCOME_FACT: Final = "outcome "
 
@@ -78,12 +82,12 @@ def taken_hashes(tx: Transaction, hashes: Sequence[str]) -> set[str]:
 
 def of_tasks(tx: Transaction, task_ids: Iterable[str]) -> dict[str, list[RemovedTask]]:
     """Return the rows that retention kept when it removed the given tasks, keyed by task id."""
-    found: dict[str, list[RemovedTask]] = {}
+    by_task_id: dict[str, list[RemovedTask]] = {}
     wanted = sorted({packed(task_id).hex() for task_id in task_ids})
     if wanted and _has_removals(tx):
         for row in tx.all("removed_tasks_named", tasks=json_text(wanted)):
-            found.setdefault(unpacked(row.task), []).append(row)
-    return found
+            by_task_id.setdefault(unpacked(row.task), []).append(row)
+    return by_task_id
 
 
 def visible(tx: Transaction, caller: Caller, task_id: str) -> list[RemovedTask]:
@@ -114,15 +118,15 @@ def under_keys(tx: Transaction, keys: Sequence[str]) -> dict[str, RemovedTask]:
         return {}
     rows: list[RemovedTask] = tx.all("removed_tasks_keyed", keys=key_lookups(keys))
     by_key = {packed_key(key).hex(): key for key in keys}
-    found = {}
+    receipts = {}
     for row in rows:
         if row.found_by is not None:
-            found[by_key[row.found_by]] = row
+            receipts[by_key[row.found_by]] = row
         elif row.sha256 is not None and not row.has_own_key:
             key = _default_key(unpacked(row.task), row.fencing_token)
             if key in keys:  # a token written with a leading zero is a different key
-                found[key] = row
-    return found
+                receipts[key] = row
+    return receipts
 
 
 def reject_not_found(tx: Transaction, caller: Caller, task_id: str) -> None:
@@ -143,9 +147,15 @@ def key_lookups(keys: Sequence[str]) -> str:
     entries = []
     for key in keys:
         task_id, _, token = key.rpartition(":")
-        is_own = bool(task_id) and token.isascii() and token.isdigit() and len(token) < 17
+        # A key of the form `<task id>:<fencing token>` may not be stored, so it is also looked up by its
+        # parts.
+        is_default_form = bool(task_id) and token.isascii() and token.isdigit() and len(token) < 17
         entries.append(
-            [packed_key(key).hex(), packed(task_id).hex() if is_own else None, int(token) if is_own else 0]
+            [
+                packed_key(key).hex(),
+                packed(task_id).hex() if is_default_form else None,
+                int(token) if is_default_form else 0,
+            ]
         )
     return json_text(entries)
 

@@ -2,6 +2,10 @@
 
 Each change also updates the lease, the task counts and the event log.
 
+`before` and `after` are a task's row before and after a change, which `transitions.py` computes. A task's
+*serial* is its row number, and its *brief* is its input. `tx.alarm` tells the storage engine when a queue
+next has something due, and `tx.ready` wakes the workers that wait for its tasks.
+
 Why: docs/decisions/leases-and-claims.md#leases-have-a-separate-table
 """
 
@@ -139,12 +143,14 @@ def replacements(tx: Transaction, dependencies: Iterable[NamedTask]) -> dict[str
     A task that depends on a failed task can then wait for the replacement instead.
     """
     old = {task.serial: task for task in dependencies}
-    later = lineages.successors(tx, old.values())
-    cancelled = numbered(tx, (serial for serial in old.keys() - later if old[serial].state == CANCELLED))
+    replacement_ids = lineages.successors(tx, old.values())
+    cancelled = numbered(
+        tx, (serial for serial in old.keys() - replacement_ids if old[serial].state == CANCELLED)
+    )
     for serial, survivor in lineages.survivors(tx, cancelled.values()).items():
-        later[serial] = lineages.current(tx, survivor).task_id
-    rows = named(tx, later.values())
-    return {old[serial].task_id: rows[task_id] for serial, task_id in later.items()}
+        replacement_ids[serial] = lineages.current(tx, survivor).task_id
+    rows = named(tx, replacement_ids.values())
+    return {old[serial].task_id: rows[task_id] for serial, task_id in replacement_ids.items()}
 
 
 def get_queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
@@ -223,12 +229,12 @@ def move_all(
     old_state = before[0].state
     new_state = after[0].state
     assert event in TASK[old_state, new_state], event
-    begins = new_state == LEASED
-    ends = old_state == LEASED
+    begins_lease = new_state == LEASED
+    ends_lease = old_state == LEASED
     tx.save_all("save_task", after)
-    if begins:
+    if begins_lease:
         tx.save_all("insert_lease", after)
-    elif ends:
+    elif ends_lease:
         tx.save_all("end_lease", before)
     elif old_state == READY:
         reservations.withdraw(tx, before)
@@ -240,18 +246,18 @@ def move_all(
         assert new.state == new_state, event
         moved[new.queue] = moved.get(new.queue, 0) + 1
         has_labels |= new.labels is not None
-        due = new.expires_at if begins else next_due(new)
+        due = new.expires_at if begins_lease else next_due(new)
         if due is not None:
             tx.alarm(new.queue, due)
-        if begins and old.not_before is not None:  # the statistics do not count a delay as waiting time
+        if begins_lease and old.not_before is not None:  # the statistics do not count a delay as waiting time
             event_log.note(tx, event, new, key_id, json_text(data | {"not_before": rfc3339(old.not_before)}))
         else:
-            event_log.note(tx, event, old if ends else new, key_id, event_data)
+            event_log.note(tx, event, old if ends_lease else new, key_id, event_data)
     if has_labels:
         label_index.save(tx, after)
     if new_state == READY:
         task_groups.ready(tx, [task for task in after if task.due is None])
-    if ends:
+    if ends_lease:
         task_groups.freed(tx, before)
     for queue, number in moved.items():
         tx.count(queue, old_state, new_state, number)
@@ -343,7 +349,7 @@ def add_all(
     labelled: list[NewTask] = []
     unique: list[NewTask] = []
     budgeted: list[NewTask] = []
-    using: list[NewTask] = []
+    with_resources: list[NewTask] = []
     counted: dict[tuple[int, int], int] = {}
     for task in new:
         if task.labels:
@@ -353,9 +359,9 @@ def add_all(
         if task.budget_usd or task.budget_tokens:
             budgeted.append(task)
         if task.uses is not None:
-            using.append(task)
-        place = task.queue, task.state
-        counted[place] = counted.get(place, 0) + 1
+            with_resources.append(task)
+        queue_and_state = task.queue, task.state
+        counted[queue_and_state] = counted.get(queue_and_state, 0) + 1
         if (task.not_before or task.cancel_at) and (due := next_due(task)) is not None:
             tx.alarm(task.queue, due)
         tx.event(event, task.queue, task.task_id, None, None, key_id, data.get(task.task_id))
@@ -367,9 +373,9 @@ def add_all(
         tx.save_all("remember_key", unique)
     if budgeted:
         tx.save_all("insert_budget", budgeted)
-    if using:
-        task_groups.added(tx, using)
-        task_groups.ready(tx, [task for task in using if task.state == READY and task.due is None])
+    if with_resources:
+        task_groups.added(tx, with_resources)
+        task_groups.ready(tx, [task for task in with_resources if task.state == READY and task.due is None])
     for task in new:
         if task.depends_on:
             link(tx, task.task_id, task.depends_on)
@@ -393,7 +399,7 @@ def view_with(tx: Transaction, task: TaskRow, brief: briefs.Brief | None) -> Tas
     """Convert a task row to its API model, given the input to show."""
     leased = task.state == LEASED
     # Callers pass `parks` to `resume`, so it must be the number of the question in `park_reason`.
-    shown = (
+    current_park = (
         tx.one("suspended_park", serial=task.serial) if task.wait_reason == INPUT and task.parks > 1 else None
     )
     return TaskView(
@@ -408,7 +414,7 @@ def view_with(tx: Transaction, task: TaskRow, brief: briefs.Brief | None) -> Tas
         depth=task.depth,
         attempts=task.attempts,
         failures=task.failures,
-        parks=task.parks if shown is None else shown.value,
+        parks=task.parks if current_park is None else current_park.value,
         fencing_token=task.fencing_token,
         pending_children=task.pending_children,
         pending_deps=task.pending_deps,

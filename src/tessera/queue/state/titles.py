@@ -21,7 +21,7 @@ from tessera.core.text_tasks import WORDS
 from tessera.data.recall import plain_text
 
 TITLE_CHARS: Final = 120
-BEGINNING_CHARS: Final = 4_000  # how much of a brief is searched when it is not parsed in full
+BEGINNING_CHARS: Final = 4_000  # how much of an input (`brief`) is searched when it is not parsed in full
 _NAMES: Final = (
     "title", "name", "subject", "summary", "question", "goal", "task", "instructions", "prompt",
     "description", "message", "text", "url", "path", "file",
@@ -29,7 +29,8 @@ _NAMES: Final = (
 _read_named: Final = msgspec.json.Decoder(
     msgspec.defstruct("Named", [(name, Any, None) for name in _NAMES])
 ).decode
-_IN_WORDS: Final = f'{{"{WORDS}":"'
+_IN_WORDS: Final = f'{{"{WORDS}":"'  # how the input of a task that was given as plain text begins
+# A JSON string that may be cut off. `end` is its closing quote, if it has one.
 _STRING: Final = r'"(?P<text>(?:[^"\\]++|\\.)*)(?P<end>"?)'
 
 
@@ -73,13 +74,13 @@ def of_beginning(brief: str) -> str:
         return "" if brief in ("{}", "") else _short(brief, whole=True)
     any_name, named, other = _patterns()
     for pattern in named if any_name.search(brief) else ():
-        found = pattern.search(brief)
-        if found and (value := _plain(found["text"])):
-            return _short(value, whole=bool(found["end"]))
-    for found in other.finditer(brief):
-        if not holds_secret(found["name"], found["text"]):
-            if value := _plain(found["text"]):
-                return _short(value, whole=bool(found["end"]))
+        match = pattern.search(brief)
+        if match and (value := _plain(match["text"])):
+            return _short(value, whole=bool(match["end"]))
+    for match in other.finditer(brief):
+        if not holds_secret(match["name"], match["text"]):
+            if value := _plain(match["text"]):
+                return _short(value, whole=bool(match["end"]))
             break
     return _short(redact(brief), whole=True)
 
@@ -134,10 +135,10 @@ def _is_taken_from(details: str, brief: str) -> bool:
         f"{key}: {len(value):,}" if isinstance(value, list) else f"{key}: {value}"
         for key, value in _arguments(brief).items()
     }
-    if all({each, each.removesuffix(".0")} & figures for each in details.split(", ")):
+    if all({detail, detail.removesuffix(".0")} & figures for detail in details.split(", ")):
         return True
     start = details.partition(MARK)[0].removesuffix("…")
-    texts = (_plain(found["text"]) for found in re.finditer(_STRING, brief))
+    texts = (_plain(match["text"]) for match in re.finditer(_STRING, brief))
     return details in texts if start == details else any(text.startswith(start) for text in texts)
 
 
@@ -157,6 +158,7 @@ def _patterns() -> tuple[re.Pattern[str], list[re.Pattern[str]], re.Pattern[str]
 
 
 def _plain(escaped: str) -> str:
+    """Decode the content of a JSON string to one line. Invalid escapes are kept as they are."""
     try:
         text = msgspec.json.decode(f'"{escaped}"', type=str)
     except (msgspec.MsgspecError, UnicodeDecodeError):
@@ -165,4 +167,5 @@ def _plain(escaped: str) -> str:
 
 
 def _short(text: str, *, whole: bool) -> str:
+    """Shorten a text to a title. It ends in an ellipsis if it is too long, or was not `whole`."""
     return text if whole and len(text) <= TITLE_CHARS else text[: TITLE_CHARS - 1].rstrip() + "…"

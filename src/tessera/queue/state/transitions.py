@@ -1,6 +1,10 @@
 """Task state transitions, as pure functions from the old row to the new row.
 
 `tasks.py` writes the new row, but only if the stored `revision` has not changed since the old row was read.
+
+A *fencing token* increases with each lease of a task, so that writes under an older lease can be rejected.
+`due` is when the task's timer fires. `lapse` describes its last expired lease, and is cleared when the task
+makes progress. To *dead-letter* a task is to fail it for good.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The `child_results` and `group_results` operations, which list the outputs of a task's children."""
+"""The `child_results` and `group_results` operations, which list the outputs of a task's children.
+
+A *group* is a named set of children that a durable task waits for together (see `waits/update_waits.py`). A
+child that was requeued keeps its place under its original id. A task's *serial* is its row number.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +43,7 @@ def child_results(
         "original_children", serial=parent.serial, after=request.after, limit=request.limit + 1
     )
     if not originals:
-        return ChildResults([], request.after, False)
+        return ChildResults([], request.after, more=False)
     lineages = Lineages(tx, (row.serial for row in originals))
     current = {row.task_id: lineages.current(row.serial) for row in originals[: request.limit]}
     page = _page_of_results(tx, caller, parent, current)
@@ -95,7 +99,10 @@ def _page_of_results(
         for queue in sorted({child.queue for child in page}):
             require_queue_access(caller, tx.one("queue_numbered", queue=queue).name)
     texts: list[ChildText] = tx.all("child_texts", serials=json_text(serials[: len(page)]))
-    return [_result(*each) for each in zip(current, page, texts, strict=False)]
+    return [
+        _result(original_id, child, text)
+        for original_id, child, text in zip(current, page, texts, strict=False)
+    ]
 
 
 def _within_page(children: Sequence[ChildRow]) -> list[ChildRow]:

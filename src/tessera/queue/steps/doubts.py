@@ -1,5 +1,9 @@
 """List, summarize and dismiss doubts: warnings that a durable task's replay may have been inexact.
 
+A durable task continues by *replay*: its function runs again, and recorded steps return their stored results.
+The worker records a doubt as an internal step, for example if it kept a result despite a difference. A doubt
+is *open* until a person dismisses it. A task's *serial* is its row number.
+
 Why: docs/decisions/replay.md#stops
 """
 
@@ -48,8 +52,8 @@ def doubts(tx: Transaction, runtime: Runtime, caller: Caller, request: ListDoubt
     serial = tasks.task_with_readable_steps(tx, caller, request.task_id).serial
     last = DOUBT_PREFIX + chr(sys.maxunicode)
     rows = tx.all("doubts_of", serial=serial, first=DOUBT_PREFIX, last=last, limit=PAGE_DEFAULT + 1)
-    found = [Doubt(row.name, str(msgspec.json.decode(row.output)), rfc3339(row.recorded_at)) for row in rows]
-    return Doubts(found[:PAGE_DEFAULT], more=len(found) > PAGE_DEFAULT)
+    listed = [Doubt(row.name, str(msgspec.json.decode(row.output)), rfc3339(row.recorded_at)) for row in rows]
+    return Doubts(listed[:PAGE_DEFAULT], more=len(listed) > PAGE_DEFAULT)
 
 
 def doubt_groups(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> DoubtGroups:
@@ -76,17 +80,17 @@ def doubted_tasks(
     serials, after = _doubted(tx, caller, request.after, request.limit)
     doubts = _open_doubts(tx, serials, request.cause)
     titles = handover.titles_of(tx, list(doubts))
-    found = [
+    listed = [
         DoubtedTask(
             task_id=task.task_id,
             queue=tasks.queue_of(tx, task).name,
             title=titles.get(serial) or task.kind,
             state=STATES[task.state],
-            doubts=[_text(each.output) for each in doubts[serial]],
+            doubts=[_text(doubt.output) for doubt in doubts[serial]],
         )
         for serial, task in sorted(tasks.numbered(tx, doubts).items(), reverse=True)
     ]
-    return DoubtedTasks(found, after)
+    return DoubtedTasks(listed, after)
 
 
 def dismiss_doubts(
@@ -105,8 +109,8 @@ def dismiss_doubts(
         and caller.workspace_id is None
     }
     until = parse_time(request.until, "until")
-    found = (row for rows in _open_doubts(tx, list(ids), request.cause).values() for row in rows)
-    doubts = [row for row in found if until is None or row.recorded_at <= until]
+    open_doubts = (row for rows in _open_doubts(tx, list(ids), request.cause).values() for row in rows)
+    doubts = [row for row in open_doubts if until is None or row.recorded_at <= until]
     runtime.crash_point("dismiss_doubts.read")
 
     tx.save_any("dismiss_doubt", [SimpleNamespace(serial=row.serial, number=row.number) for row in doubts])
@@ -125,11 +129,11 @@ def _doubted(tx: Transaction, caller: Caller, after: int | None, limit: int) -> 
 
 
 def _open_doubts(tx: Transaction, serials: list[int], cause: str | None) -> dict[int, list[OpenDoubt]]:
-    found: defaultdict[int, list[OpenDoubt]] = defaultdict(list)
+    by_serial: defaultdict[int, list[OpenDoubt]] = defaultdict(list)
     for row in tx.all("open_doubts_of", serials=json_text(serials)) if serials else ():
         if cause is None or cause == _cause(row):
-            found[row.serial].append(row)
-    return found
+            by_serial[row.serial].append(row)
+    return by_serial
 
 
 def _group(cause: str, rows: list[DoubtCount]) -> DoubtGroup:
@@ -147,6 +151,7 @@ def _group(cause: str, rows: list[DoubtCount]) -> DoubtGroup:
 
 
 def _cause(row: DoubtCount | OpenDoubt) -> str:
+    """Return a short id for one problem in one kind of task."""
     return sha256(f"{row.kind} {row.problem}".encode()).hexdigest()[:12]
 
 

@@ -1,4 +1,8 @@
-"""How the PostgreSQL and D1 engines run the operations of a step."""
+"""Declare how the PostgreSQL and D1 engines run the operations of a durable task's steps.
+
+The engines find the constants `POSTGRES` and `D1` by name, and `storage/hints.py` explains their fields. Most
+locks here protect budgets and *permits*, each of which counts one running step against a resource's limit.
+"""
 
 from __future__ import annotations
 
@@ -30,16 +34,17 @@ def _record_locks(request: RecordSteps | RecordCosts) -> Iterator[Lock]:
 
 
 def _lock_budgets(locks: Locks, planner: Planner, operation: str, request: object) -> None:
-    """Take the locks of a charge that precede those on permits, if the transaction needs both."""
+    """If a transaction charges a cost and uses permits, add the budget locks that must be taken first."""
     is_charge = isinstance(request, RecordSteps | RecordCosts) and any(map(has_amount, costs_of(request)))
     if is_charge and SHARED_RULES in locks.others:
         locks.others.update(lock for lock in charge_locks(request) if lock.kind < Kind.PERMITS)
 
 
 def _lock_ancestors(locks: Locks, planner: Planner, operation: str, request: object) -> None:
-    """Lock the ancestors of a task that streams."""
+    """Lock the ancestors of a task that appends to its stream, because their streams link to it."""
     steps = request.steps if isinstance(request, RecordSteps) else ()
-    locks.ancestors |= operation == "append_streams" or any(step.stream_end for step in steps)
+    if operation == "append_streams" or any(step.stream_end for step in steps):
+        locks.ancestors = True
 
 
 POSTGRES = Hints(

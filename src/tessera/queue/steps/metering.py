@@ -1,7 +1,8 @@
-"""Check budgets and limits before a step starts, and charge what it has spent when it ends.
+"""Check budgets and limits before a durable task's step starts, and charge what it has spent when it ends.
 
-`start_step` takes a permit for each limited resource that the step uses. `Charges` records the step's cost
-and returns its permits, for `record_steps` and for `record_costs`.
+`start_step` takes a *permit* for each limited resource that the step uses, which counts the step as running.
+A task that gets none may wait in the resource's *line*. `Charges` stores the step's cost as a *model job*
+(the record of an LLM call) and gives its permits back, for `record_steps` and for `record_costs`.
 
 Why: docs/decisions/applications.md#charges
 """
@@ -159,9 +160,9 @@ def has_amount(cost: NewStep | StepCost) -> bool:
 def job_ids(task_id: str, costs: Iterable[NewStep | StepCost]) -> dict[str, str]:
     """Return the id of the model job for each key that has an amount. An id can be charged only once."""
     return {
-        each.key: "step_" + sha256(f"{task_id} {each.key}".encode()).hexdigest()[:32]
-        for each in costs
-        if has_amount(each)
+        cost.key: "step_" + sha256(f"{task_id} {cost.key}".encode()).hexdigest()[:32]
+        for cost in costs
+        if has_amount(cost)
     }
 
 
@@ -185,16 +186,16 @@ class Charges:
         ids = job_ids(task.task_id, costs)
         existing = []
         jobs = []
-        known = (
+        charged_ids = (
             {row.value for row in tx.all("jobs_among", job_ids=json_text([*ids.values()]))} if ids else set()
         )
         for cost in costs:
             job_id = ids.get(cost.key)
-            if job_id in known:
+            if job_id in charged_ids:
                 existing.append(cost.key)
                 continue
             if job_id is not None:
-                known.add(job_id)
+                charged_ids.add(job_id)
                 jobs.append(_job(job_id, key_id, task, token, cost, tx.now))
             if cost.permit:
                 used = (cost.input_tokens or 0) + (cost.output_tokens or 0)

@@ -1,6 +1,8 @@
 """Predict the queries of a step's operations, so that PostgreSQL runs them in the round trip that locks.
 
-The server supplies the time, so `now` is 0 here.
+`calls` is a batch of (caller, request) pairs. `planner.read` describes a query, and `planner.recall` returns
+a cached result, or None. The queries are those of `metering.py` and `recorded_steps.py`. The server supplies
+the time, so `now` is 0 here.
 """
 
 from __future__ import annotations
@@ -34,16 +36,16 @@ def _record_reads(planner: Planner, requests: Sequence[RecordSteps | RecordCosts
         if ids := job_ids(request.task_id, costs_of(request)):
             yield planner.read("jobs_among", job_ids=json_text([*ids.values()]))
     if permits := {cost.permit for request in requests for cost in costs_of(request) if cost.permit}:
-        yield planner.read("queues_next_in_line", **shared_usage.next_params(permits, 0))
+        yield planner.read("queues_next_in_line", **shared_usage.next_params(permits, now=0))
 
 
 def _limit_reads(planner: Planner, requests: Sequence[StartStep]) -> Iterator[Read]:
     rules = planner.recall("shared_rules")
     for name, wanted in permits.demand(request.uses for request in requests).items():
         if rules and (rule := shared_rule(rules.value, name)):
-            yield planner.read("contended_usage", **permits.usage_params(name, rule, wanted, 0))
+            yield planner.read("contended_usage", **permits.usage_params(name, rule, wanted, now=0))
         # In this order, a step that starts meanwhile does not count as both waiting and running.
-        yield planner.read("line_front", **shared_usage.front_params(name, 0))
+        yield planner.read("line_front", **shared_usage.front_params(name, now=0))
 
 
 def _start_reads(planner: Planner, request: StartStep) -> Iterator[Read]:

@@ -2,6 +2,9 @@
 
 A large output is stored as a blob. Such a blob is private to its task, and cannot be read through the general
 blob API. An uploaded blob expires after an hour unless a recorded step refers to it.
+
+A *step* is a call inside a durable task whose result is stored, so that a later attempt does not repeat it. A
+task's *serial* is its row number.
 """
 
 from __future__ import annotations
@@ -97,8 +100,10 @@ def steps(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSteps)
     count = text_sizes.fitting((row.size for row in sizes[:limit]), limits.STEP_PAGE_BYTES_MAX)
     last = sizes[count - 1].number if count else after
     rows = tx.all("steps_between", serial=serial, after=after, last=last) if count else []
-    found = tx.all("step_inputs_between", serial=serial, after=after, last=last) if request.inputs else []
-    inputs = {row.number: row.input for row in found}
+    input_rows = (
+        tx.all("step_inputs_between", serial=serial, after=after, last=last) if request.inputs else []
+    )
+    inputs = {row.number: row.input for row in input_rows}
     return Steps([to_model(row, inputs.get(row.number)) for row in rows], last, count < len(sizes))
 
 
@@ -125,7 +130,7 @@ class _NewSteps(msgspec.Struct):
     """The steps that a transaction has accepted, but not written yet."""
 
     rows: dict[tuple[int, str], SimpleNamespace] = {}  # by task serial and key
-    used: dict[tuple[int, str], StepBlobRow] = {}  # by task serial and hash
+    used: dict[tuple[int, str], StepBlobRow] = {}  # the blobs that they refer to, by task serial and hash
     charges: Charges = msgspec.field(default_factory=Charges)
     recovered: dict[int, TaskRow] = {}  # crashed tasks that have made progress, by serial
     received: list[tuple[int, _Reception]] = []  # with the task's serial
@@ -263,11 +268,16 @@ def _verbatim(document: Raw, where: str, bytes_max: int) -> bytes:
 
 
 def _levels(value: object) -> int:
+    """Return how deeply a decoded JSON value is nested."""
     levels = 0
     items = [value]
     while containers := [item for item in items if isinstance(item, list | dict)]:
         levels += 1
-        items = [item for each in containers for item in (each.values() if isinstance(each, dict) else each)]
+        items = [
+            item
+            for container in containers
+            for item in (container.values() if isinstance(container, dict) else container)
+        ]
     return levels
 
 
@@ -353,11 +363,13 @@ def publish_step_blob(tx: Transaction, runtime: Runtime, caller: Caller, request
     task, _ = leases.require_held(tx, caller, request.task_id, request.fencing_token)
     staged = request.staged
     blobs.require_complete(tx, staged)
-    known: StepBlobRow | None = tx.one("step_blob_named", serial=task.serial, sha256=staged.sha256)
+    existing: StepBlobRow | None = tx.one("step_blob_named", serial=task.serial, sha256=staged.sha256)
     runtime.crash_point("publish_step_blob.read")
 
-    if known is None or not known.is_used:
-        tx.save("save_step_blob", StepBlobRow(task.serial, staged.sha256, staged.size, staged.upload, 0))
+    if existing is None or not existing.is_used:
+        tx.save(
+            "save_step_blob", StepBlobRow(task.serial, staged.sha256, staged.size, staged.upload, is_used=0)
+        )
     elif staged.upload is not None:
         tx.write("expire_upload", upload=staged.upload, now=tx.now)
     runtime.crash_point("publish_step_blob.written")

@@ -1,5 +1,8 @@
 """The `rerun` operation, which runs a task again as a new task, optionally from one of its steps.
 
+A *step* is a call inside a durable task whose result is recorded. The new task gets a copy of the steps
+before `from_step`, followed by a marker, so it reuses their results and runs the rest again.
+
 Why: docs/decisions/applications.md#running-again-from-a-step
 """
 
@@ -61,6 +64,8 @@ def rerun(tx: Transaction, runtime: Runtime, caller: Caller, request: Rerun) -> 
 
 
 def _step(tx: Transaction, task: TaskRow, key: str) -> StepRow:
+    """Return the recorded step with this key, or raise an error if the task cannot run again from it."""
+    # The keys of internal steps. The history must have a format, and be neither upgraded nor a clean-up's.
     wanted = json_text(["format", "upgraded", "cancelled"])
     marks = {row.value for row in tx.all("steps_keyed", task_id=task.task_id, keys=wanted)}
     place = tx.one("last_step_with_prefix", serial=task.serial, first=key, last=key)
@@ -78,6 +83,7 @@ def _step(tx: Transaction, task: TaskRow, key: str) -> StepRow:
 
 
 def _spec(tx: Transaction, task: TaskRow, new_id: str | None) -> TaskSpec:
+    """Describe a new task with the input (`brief`) and the settings of `task`."""
     brief = briefs.each_intact(tx, [task]).get(task.serial)
     budget = budgets.of_task(tx, task)
     if brief is None:

@@ -1,4 +1,7 @@
-"""Row types returned by the statements in `statements.sql`."""
+"""Row types for durable steps, returned by the statements in `statements.sql`.
+
+A `serial` is a task's row number. A *doubt* is a recorded warning that a task's replay may have been inexact.
+"""
 
 from __future__ import annotations
 

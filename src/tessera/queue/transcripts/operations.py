@@ -1,4 +1,10 @@
-"""Append to a task's transcript, and read it."""
+"""Append to a task's transcript, and read it.
+
+A *transcript* is the log of what a task's worker or agent did. It also stores the task's *stream*: the chunks
+that its steps send to readers while they run. A stream includes those of the task's descendants, through
+*marks* that link to their entries (see `stream_format.py`). An entry's `position` is the byte offset at which
+it ends.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +57,8 @@ def append_transcript(
     task, _ = leases.require_held(tx, caller, request.task_id, request.fencing_token)
     workflow = _calling_workflow(tx, task, request)
     appender = Appender(tx, [task, workflow] if workflow else [task], is_stream=workflow is not None)
-    if request.first_number > (number := appender.count(task) + 1):
+    number = appender.count(task) + 1
+    if request.first_number > number:
         raise InvalidRequest(
             f"first_number: would leave a gap in the transcript; the next entry must have the number {number}"
         )
@@ -152,9 +159,10 @@ class Appender:
                     "omitted_bytes: too large; the transcript's stored and skipped text together would "
                     f"exceed {limits.INTEGER_MAX:,} bytes"
                 )
-            if is_stream := entry.kind in (CHUNK, RESET):
+            is_stream = entry.kind in (CHUNK, RESET)
+            if is_stream:
                 if entry.omitted_bytes:  # a link to no entry is a gap
-                    self._link(task, row.position - size, 0)
+                    self._link(task, row.position - size, size=0)
                 self._link(task, row.position, size)
             # Trimming reads a whole attempt, so a stream is trimmed only once per length of tail.
             if not is_stream or used % limits.TRANSCRIPT_TAIL_BYTES < cost:
@@ -162,7 +170,7 @@ class Appender:
 
     def end_step(self, task: TaskRow, mark: int, step: str, row_key: str, name: str) -> None:
         """Mark that a step has ended, and that its chunks stay."""
-        self._link(task, self._mark(task.serial, mark, f"{step} {row_key} {name}").position, 0)
+        self._link(task, self._mark(task.serial, mark, f"{step} {row_key} {name}").position, size=0)
 
     def start_reply(self, task: TaskRow, row_key: str) -> None:
         """Mark that the task has received a message, unless it has streamed nothing since the last one."""
@@ -202,6 +210,7 @@ class Appender:
                 yield row.serial
 
     def _link(self, task: TaskRow, position: int, size: int) -> None:
+        """Append a link to one of the task's entries to the stream of each ancestor."""
         for ancestor in self._ancestors(task.serial):
             self._mark(ancestor, Mark.LINK, f"{task.task_id} {position}", size)
 
@@ -212,6 +221,7 @@ class Appender:
         return self._append(serial, entry, size + _MARK_BYTES, (end.attempt, end.number or 1, end.used))
 
     def _append(self, serial: int, entry: Text, size: int, counters: tuple[int, int, int]) -> TranscriptRow:
+        """Add an entry to those to write. `counters` has its `attempt`, `number` and `used` columns."""
         position = self._ends[serial].position + entry.omitted_bytes + size
         label = entry.label[: limits.TRANSCRIPT_LABEL_CHARS_MAX]
         row = self._ends[serial] = TranscriptRow(

@@ -1,4 +1,8 @@
-"""Row types returned by the statements in `statements.sql`."""
+"""Row types for transcripts, returned by the statements in `statements.sql`.
+
+A transcript is the log of what a task's worker did. It also stores the *stream* of chunks that the task's
+steps emit, with *marks* for other events (see `stream_format.py`). A `serial` is a task's row number.
+"""
 
 from __future__ import annotations
 

@@ -4,6 +4,9 @@ An entry of the kind `chunk` holds a JSON array of one step's chunks. An entry o
 everything that its step has emitted so far. A *mark* is a `chunk` entry with an empty array, which earlier
 releases therefore skip. Its exit code is a `Mark`.
 
+A *stream* is the output that a task's steps send to readers while they run, such as a model's tokens. A
+*chunk* is one JSON value of it.
+
 Why: docs/decisions/applications.md#streams
 """
 
@@ -57,7 +60,9 @@ class Label(NamedTuple):
     @classmethod
     def parse(cls, label: str) -> Label:
         """Split a stored label."""
-        return cls(*[*label.split(" ", 2), "", ""][:3])
+        key, _, rest = label.partition(" ")
+        step, _, name = rest.partition(" ")
+        return cls(key, step, name)
 
 
 class Link(NamedTuple):
@@ -112,10 +117,10 @@ class Cursor(NamedTuple):
     @classmethod
     def parse(cls, text: str) -> Cursor:
         """Decode a cursor, or raise `InvalidRequest`."""
-        if found := _CURSOR.fullmatch(text.removeprefix(END_PREFIX)):
-            offset, chunks, page_end, seen_offset, seen_chunks = map(int, found.groups("0")[:5])
-            if not 0 < page_end <= offset:
-                return cls(found[6], (offset, chunks), page_end, (seen_offset, seen_chunks))
+        if match := _CURSOR.fullmatch(text.removeprefix(END_PREFIX)):
+            offset, chunks, page_end, seen_offset, seen_chunks = map(int, match.groups("0")[:5])
+            if page_end == 0 or page_end > offset:
+                return cls(match[6], (offset, chunks), page_end, (seen_offset, seen_chunks))
         raise InvalidRequest("after: this is not the id of an event or the cursor of a page")
 
 

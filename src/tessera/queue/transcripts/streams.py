@@ -1,5 +1,9 @@
 """Append to and read streams: the chunks that the steps of a task and of its descendants emit.
 
+A *chunk* is a JSON value, such as some of a model's tokens, and a *reset* withdraws a step's earlier chunks.
+Both are stored as entries of the task's transcript, where a *link* stands for an entry of a descendant (see
+`stream_format.py`). A task's *lineage* is the chain of its retries, which one stream follows.
+
 Why: docs/decisions/applications.md#streams
 """
 
@@ -99,29 +103,29 @@ def stream(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadStrea
 def streams(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadStreams) -> StreamPages:
     """Read the next events of several streams. If one cannot be read, the whole request fails."""
     cursors = [
-        Cursor.parse(each.after) if each.after and each.after != LATEST else Cursor(each.task_id)
-        for each in request.streams
+        Cursor.parse(wanted.after) if wanted.after and wanted.after != LATEST else Cursor(wanted.task_id)
+        for wanted in request.streams
     ]
-    named = [each.task_id for each in request.streams]
+    named = [wanted.task_id for wanted in request.streams]
     rows = tasks.tasks_by_id(tx, sorted({*named, *(cursor.task_id for cursor in cursors)}))
-    allowed: set[int] = set()
-    first = [_readable(tx, caller, task_id, rows, allowed) for task_id in named]
-    for index, task in enumerate(first):
-        first[index] = survivor = tasks.readable_survivor(tx, caller, task)
+    checked_queues: set[int] = set()
+    stream_tasks = [_readable(tx, caller, task_id, rows, checked_queues) for task_id in named]
+    for index, task in enumerate(stream_tasks):
+        stream_tasks[index] = survivor = tasks.readable_survivor(tx, caller, task)
         rows[survivor.task_id] = survivor
         if survivor is not task and cursors[index].task_id == task.task_id:
             cursors[index] = Cursor(survivor.task_id)
-    lineages = Lineages(tx, (task.serial for task in first if task.state in FAILED))
+    lineages = Lineages(tx, (task.serial for task in stream_tasks if task.state in FAILED))
     readers = []
-    for wanted, task, cursor in zip(request.streams, first, cursors, strict=True):
+    for wanted, task, cursor in zip(request.streams, stream_tasks, cursors, strict=True):
         # A cursor may come from a browser, and must not lead to another task's stream.
         if cursor.task_id not in rows or rows[cursor.task_id].serial not in lineages.serials(task.serial):
             raise InvalidRequest("after: this is not the id of an event of this task's stream")
         start = _latest_reply(tx, task, lineages) if wanted.after == LATEST else cursor
-        readers.append(_Reader(wanted, start, _readable(tx, caller, start.task_id, rows, allowed)))
+        readers.append(_Reader(wanted, start, _readable(tx, caller, start.task_id, rows, checked_queues)))
     _read_entries(tx, readers)
     targets = _follow_links(
-        tx, caller, (row for each in readers if each.wanted.children for row in each.rows)
+        tx, caller, (row for reader in readers if reader.wanted.children for row in reader.rows)
     )
     return StreamPages([_page(tx, reader, targets, lineages) for reader in readers])
 
@@ -130,7 +134,9 @@ def _is_repeat(key: str, last_key: str) -> bool:
     """Return True if an append is stored already. A request that timed out can arrive after later ones."""
     new = _NUMBERED_KEY.fullmatch(key)
     last = _NUMBERED_KEY.fullmatch(last_key)
-    return new[1] == last[1] and int(new[2]) <= int(last[2]) if new and last else key == last_key
+    if new and last:  # the groups are the writer and the number
+        return new[1] == last[1] and int(new[2]) <= int(last[2])
+    return key == last_key
 
 
 def _entry(key: str, part: StreamPart) -> Text:
@@ -217,11 +223,11 @@ def _follow_links(tx: Transaction, caller: Caller, rows: Iterable[StreamRow]) ->
     places = [(linked[link.task_id].serial, link.position) for link in readable.values()]
     entries = {row.place: row for row in tx.all("linked_entries", places=json_text(places))}
     removed = {label: (None, None) for label, link in links.items() if link.task_id not in linked}
-    found = {
+    resolved = {
         label: (original_ids[link.task_id], entries.get(index))
         for index, (label, link) in enumerate(readable.items())
     }
-    return removed | found
+    return removed | resolved
 
 
 def _page(tx: Transaction, reader: _Reader, targets: Targets, lineages: Lineages) -> StreamPage:
@@ -236,11 +242,13 @@ def _page(tx: Transaction, reader: _Reader, targets: Targets, lineages: Lineages
             return StreamPage(events, str(cursor), None)
     elif not reader.end and cursor != Cursor(task.task_id) and (wanted.children or wanted.compact):
         return _restart(wanted, task.task_id, GAP)  # retention has removed the transcript
-    later = next((each for each in lineages.members(task.serial) if each.serial > task.serial), None)
-    if later is None:
+    successor = next(
+        (member for member in lineages.members(task.serial) if member.serial > task.serial), None
+    )
+    if successor is None:
         return StreamPage([], str(cursor), STATES[task.state] if task.state in ENDED else None)
-    is_kept = tx.one("has_inherited", serial=later.serial, children=int(wanted.children)).value
-    return _restart(wanted, later.task_id, None if is_kept else RESET)
+    is_kept = tx.one("has_inherited", serial=successor.serial, children=int(wanted.children)).value
+    return _restart(wanted, successor.task_id, None if is_kept else RESET)
 
 
 def _restart(wanted: StreamCursor, task_id: str, event_type: str | None) -> StreamPage:

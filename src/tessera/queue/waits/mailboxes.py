@@ -1,5 +1,8 @@
 """Send messages to a task, list them, and report the next ones to the worker that holds its lease.
 
+A *mailbox* is a named, ordered list of the messages for one task. A durable task says through `update_waits`
+which mailboxes it waits for. A message in `STOP_MAILBOX` asks it to stop its current reply.
+
 Why: docs/decisions/applications.md#messages
 """
 
@@ -47,10 +50,10 @@ def send_message(tx: Transaction, runtime: Runtime, caller: Caller, request: Sen
     task = tasks.writable_task(tx, caller, current_id)
     reject_workspace_queue(tasks.queue_of(tx, task).workspace_id)
     may_start(caller, task.effect)
-    if request.key and (known := tx.one("message_keyed", serial=task.serial, key=request.key)):
-        if (known.mailbox, known.value) != (request.mailbox, value):
+    if request.key and (earlier := tx.one("message_keyed", serial=task.serial, key=request.key)):
+        if (earlier.mailbox, earlier.value) != (request.mailbox, value):
             raise IdempotencyConflict("the key was already used for a different message: use a new key")
-        return MessageSent(known.number, rfc3339(known.sent_at))
+        return MessageSent(earlier.number, rfc3339(earlier.sent_at))
     if task.state in ENDED:
         advice = "" if task.state == DONE else ": retry it with `tessera retry`, then send the message again"
         raise InvalidState(
@@ -70,8 +73,8 @@ def send_message(tx: Transaction, runtime: Runtime, caller: Caller, request: Sen
     number = counts.last + 1
     runtime.crash_point("send_message.read")
 
-    place = dict(serial=task.serial, number=number, mailbox=request.mailbox, key=key)
-    tx.write("insert_message", **place, sent_at=tx.now, value=value)
+    columns = dict(serial=task.serial, number=number, mailbox=request.mailbox, key=key)
+    tx.write("insert_message", **columns, sent_at=tx.now, value=value)
     data = json_text({"mailbox": request.mailbox, "number": number})
     tx.event("message_sent", task.queue, task.task_id, key_id=caller.key_id, data=data)
     if request.mailbox in awaited:
@@ -96,7 +99,7 @@ def task_messages(
 
 
 def mark_received(tx: Transaction, serial: int, mailbox: str, number: int) -> None:
-    """Record that a task has received a message. That begins its next reply, so any stop ends."""
+    """Record that a task has received a message. Earlier requests to stop its reply then no longer apply."""
     ends = ((mailbox, number), (STOP_MAILBOX, INTEGER_MAX))
     tx.save_any(
         "mark_received", [SimpleNamespace(serial=serial, mailbox=name, after=end) for name, end in ends]
@@ -112,14 +115,17 @@ class Mailboxes:
     """
 
     def __init__(self, tx: Transaction, task: TaskRow, listed: Sequence[WaitMailbox]) -> None:
-        schemas = {each.name: input_schema.stored_text(each.schema, "mailboxes: schema") for each in listed}
+        schemas = {
+            mailbox.name: input_schema.stored_text(mailbox.schema, "mailboxes: schema") for mailbox in listed
+        }
         if len(schemas) < len(listed):
             raise InvalidRequest("mailboxes: two mailboxes have the same name")
         for schema in filter(None, schemas.values()):
             input_schema.validate_schema(schema, "mailboxes: schema")
         self.schemas = schemas
         self._places = [
-            SimpleNamespace(serial=task.serial, mailbox=each.name, after=each.after) for each in listed
+            SimpleNamespace(serial=task.serial, mailbox=mailbox.name, after=mailbox.after)
+            for mailbox in listed
         ]
         rows = filter(None, (tx.one("next_message", **vars(place)) for place in self._places))
         self.messages = [

@@ -1,4 +1,8 @@
-"""Predict the queries of `update_waits`, so that it holds its locks on PostgreSQL for few round trips."""
+"""Predict the queries of `update_waits`, so that it holds its locks on PostgreSQL for few round trips.
+
+`calls` is a batch of (caller, request) pairs. `planner.read` describes a query that the engine sends in
+advance, and `planner.recall` returns a cached result, or None.
+"""
 
 from __future__ import annotations
 

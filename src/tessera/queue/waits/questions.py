@@ -1,4 +1,9 @@
-"""Ask, withdraw and answer the questions of `update_waits`, of which a task can have many open."""
+"""Ask, withdraw and answer the questions of `update_waits`, of which a task can have many open.
+
+A durable task names each question with a key, and lists in every request those that it still waits for. A
+question that is no longer listed is withdrawn, and one that is listed again is reopened. `park` is a
+question's number within its task, and `task.parks` is the highest so far.
+"""
 
 from __future__ import annotations
 
@@ -39,10 +44,14 @@ class QuestionChanges:
         keys = set(known) if wanted is None else {question.key for question in wanted}
         if wanted is not None and len(keys) < len(wanted):
             raise InvalidRequest("questions: two questions have the same key")
-        if task.parks and (others := sorted(keys - known.keys())):
-            rows = tx.all("questions_keyed", serial=task.serial, keys=json_text(others))
+        if task.parks and (unlisted_keys := sorted(keys - known.keys())):
+            rows = tx.all("questions_keyed", serial=task.serial, keys=json_text(unlisted_keys))
             known |= {row.wait_key: row for row in rows}
-        unknown = [(index, each) for index, each in enumerate(wanted or ()) if each.key not in known]
+        unknown = [
+            (index, wanted_question)
+            for index, wanted_question in enumerate(wanted or ())
+            if wanted_question.key not in known
+        ]
         self.new = [
             _new_question(tx, runtime, task, question, park, f"questions[{index}]")
             for park, (index, question) in enumerate(unknown, task.parks + 1)
@@ -50,6 +59,7 @@ class QuestionChanges:
         for schema in {row.answer_schema for row in self.new if row.answer_schema is not None}:
             input_schema.validate_schema(schema, "questions: schema")
         self.listed = sorted((known[key] for key in keys & known.keys()), key=lambda row: row.park) + self.new
+        # The questions to withdraw, and the withdrawn ones to reopen.
         self._toggled = [row for key, row in known.items() if row.is_withdrawn or key not in keys]
         self._task = task
 

@@ -1,4 +1,8 @@
-"""Row types returned by the statements in `statements.sql`."""
+"""Row types for the waits and messages of durable tasks, returned by the statements in `statements.sql`.
+
+A `serial` is a task's row number. A *suspension* ends a task's lease while it waits. A task's *lineage* is
+the chain of its retries.
+"""
 
 from __future__ import annotations
 

@@ -22,9 +22,8 @@ from tessera.queue.state import tasks, transitions
 from tessera.queue.waits.rows import WaitsRow
 from tessera.storage.port import Transaction
 
-FOR_BUDGET: Final = (
-    '{"":null}'  # `awaited_column` of a task that waits for its budget; no mailbox has this name
-)
+# The `awaited` column of a task that waits for its budget. No mailbox has the empty name.
+FOR_BUDGET: Final = '{"":null}'
 
 
 def of_tasks(tx: Transaction, serials: Iterable[int]) -> dict[int, WaitsRow]:
@@ -44,7 +43,10 @@ def mailboxes_of(row: WaitsRow | None) -> dict[str, str | None]:
 
 
 def awaited_column(mailboxes: dict[str, str | None], limit: str | None) -> str | None:
-    """Return the `awaited_column` column for the schemas of some mailboxes, and the resource of a limit."""
+    """Encode what a task waits for as its `awaited` column.
+
+    The column maps each mailbox to its schema. The empty name maps to the resource of an awaited limit.
+    """
     return json_text(mailboxes | ({"": limit} if limit else {})) if mailboxes or limit else None
 
 

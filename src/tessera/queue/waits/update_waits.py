@@ -1,4 +1,9 @@
-"""The `update_waits` operation, which changes what a leased task waits for and can suspend it."""
+"""The `update_waits` operation, which changes what a leased task waits for and can suspend it.
+
+A durable task can wait for several things together: named *groups* of children, questions, messages, a timer,
+a limit or its budget. To *suspend* it is to end its lease until one of these waits is over. A child that was
+requeued stays in its group under its *origin*: the serial (row number) of the original child.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +45,7 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
     unfinished child, a listed question is answered, a listed mailbox has a message, or `wake_in` seconds have
     passed. Repeating a request changes nothing.
     """
-    task, is_repeat = _task(tx, caller, request)
+    task, is_repeat = _held_task(tx, caller, request)
     if is_repeat:
         request = UpdateWaits(request.task_id, request.fencing_token, groups=request.groups)
     limit = None
@@ -95,7 +100,7 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
     return waits
 
 
-def _task(tx: Transaction, caller: Caller, request: UpdateWaits) -> tuple[TaskRow, bool]:
+def _held_task(tx: Transaction, caller: Caller, request: UpdateWaits) -> tuple[TaskRow, bool]:
     """Return the caller's task, and whether the request repeats the suspension that ended its lease."""
     try:
         return leases.require_held(tx, caller, request.task_id, request.fencing_token)[0], False
@@ -119,6 +124,7 @@ def _is_over(request: UpdateWaits, waits: Waits) -> bool:
 
 
 def _delay(tx: Transaction, key_id: str | None, task: TaskRow, seconds: float, awaited: str | None) -> None:
+    """End the lease, and make the task ready after `seconds`, unless something wakes it earlier."""
     data = {"waits_for": suspensions.reason_for(awaited).partition(":")[0]} if seconds else {}
     tasks.move(tx, task, transitions.released(task, tx.now, seconds), "released", key_id, **data)
 
@@ -139,9 +145,10 @@ def _suspend(
         _delay(tx, key_id, task, 0 if is_over else seconds, awaited)
         return
     if task.children:
-        shared = "" if request.wake_on_all else None
+        # With a common wake set, all groups must end to wake the task. Without one, any group's end does.
+        wake_set = "" if request.wake_on_all else None
         names = json_text([group.group for group in waits.groups])
-        members = SimpleNamespace(serial=task.serial, names=names, wake_set=shared)
+        members = SimpleNamespace(serial=task.serial, names=names, wake_set=wake_set)
         tx.save_any("ignore_other_groups", [members])
         tx.save_any("await_groups", [members])
     if question is None:
@@ -225,17 +232,19 @@ def _existing(tx: Transaction, parent: TaskRow, task_ids: list[str]) -> dict[str
         return {}
     lineages = Lineages(tx, (row.serial for row in named.values()))
     rows = tasks.numbered(tx, {serial for row in named.values() for serial in lineages.serials(row.serial)})
-    own = {row.value for row in tx.all("children_among", serial=parent.serial, serials=json_text([*rows]))}
-    found = {}
+    own_children = {
+        row.value for row in tx.all("children_among", serial=parent.serial, serials=json_text([*rows]))
+    }
+    existing = {}
     for task_id, row in named.items():
-        if linked := own.intersection(lineages.serials(row.serial)):
+        if linked := own_children.intersection(lineages.serials(row.serial)):
             # A successor that the parent has not adopted could not wake it, so it counts only if it is done.
             current = rows[lineages.current(row.serial)]
-            found[task_id] = (
+            existing[task_id] = (
                 lineages.origin(row.serial),
                 current if current.state == DONE else rows[max(linked)],
             )
-    return found
+    return existing
 
 
 def _report(names: Sequence[str], ends: Sequence[tuple[str, int | None]], now: int) -> list[WaitGroup]:
@@ -245,7 +254,7 @@ def _report(names: Sequence[str], ends: Sequence[tuple[str, int | None]], now: i
         if name in times:
             times[name].append(ended_at)
     groups = []
-    for name, each in times.items():
-        ended_at = None if None in each else max(filter(None, each), default=now)
-        groups.append(WaitGroup(name, len(each), rfc3339_or_none(ended_at)))
+    for name, end_times in times.items():
+        ended_at = None if None in end_times else max(filter(None, end_times), default=now)
+        groups.append(WaitGroup(name, len(end_times), rfc3339_or_none(ended_at)))
     return groups
