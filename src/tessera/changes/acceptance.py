@@ -1,4 +1,8 @@
-"""The question that asks a person to accept a task that delivered nothing."""
+"""The question that asks a person to accept a coding task whose agent has changed nothing.
+
+Accepting it lets the task count as finished. A question's `purpose` says what kind of question it is, and its
+`subject` holds details for programs, such as the task's id.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +11,7 @@ from typing import Final
 
 from tessera.core.purposes import Subject
 
-REPORT: Final = "report"  # a key in a brief; if it is true, the task only asks for an answer
+REPORT: Final = "report"  # a key in a task's input; if it is true, the task only asks for an answer
 ACCEPT: Final = "accept"
 REFUSE: Final = "refuse"
 ANSWER_SCHEMA: Final = {"enum": [ACCEPT, REFUSE]}

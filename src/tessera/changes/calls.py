@@ -1,7 +1,10 @@
-"""The stored options of an agent's task that a lead or a durable workflow has started. Do not rename fields.
+"""The options that are stored in a coding agent's task by whoever started it. Do not rename fields.
 
-They are kept in the task's input as a `Call`. For a workflow's call, the worker enqueues no landing, and the
-lander no further round. The workflow creates those as its own children.
+They are kept in the task's input (its *brief*) as a `Call`. The caller is either a *lead*, the agent that the
+user talks to, or a durable workflow.
+
+An agent's work is normally followed by a *landing*, the task that checks and merges its branch, and if that
+fails by another *round* of work. For a workflow's call, the workflow creates these itself, as its children.
 
 Why: docs/decisions/coding-agents.md#a-workflow-owns-the-tasks-of-its-calls
 """
@@ -35,13 +38,12 @@ class Change(Struct, frozen=True, omit_defaults=True):
     """Where and how the work of a task lands, if a lead has delegated it as a change."""
 
     target: str  # the branch that the lead had checked out, or the one that it has asked for
-    lander: str = ""  # the recipient of its landings, which also stands for its reviewer
+    lander: str = ""  # the address to which its landings are sent, which also stands for its reviewer
     needs_approval: bool = False  # from the user, before it lands
     subdirectory: str = "."  # in which the lead works
     missing: tuple[str, ...] = ()  # the lead's uncommitted files
-    last_rename: int | None = (
-        None  # when an earlier branch lost the name `target`; later renames are followed
-    )
+    # When an earlier branch lost the name `target`. Later renames are followed.
+    last_rename: int | None = None
     has_default_review: bool = False  # its lead has neither named a reviewer nor declined one
     ignored: tuple[str, ...] = ()  # the ignored files that the task names, and that its agent lacks
     attempts: tuple[str, ...] = ()  # the ids of this change and its rivals, of which only one may land
@@ -59,7 +61,7 @@ class Call(Struct, frozen=True, omit_defaults=True):
     summary: str = ""  # the first one's answer, for the commit message
     snapshot: Snapshot | None = None  # set if `after` is a commit of a lead's uncommitted files
     change: Change | None = None
-    runs_after_failures: bool = False  # of its dependencies
+    runs_after_failures: bool = False  # it starts even if one of its dependencies has failed
     model: str = ""  # the one that its lead chose, by the id that its recipient's program lists
 
     @property

@@ -1,4 +1,9 @@
-"""Cancel a coding task at any stage: its newest round or landing, and those of its subtasks."""
+"""Cancel a coding task at any stage, along with its subtasks.
+
+One coding task is stored as several tasks. Each *round* has a task for the agent, followed by a *landing*,
+which checks and merges the agent's branch. The user may name any of them, so `Canceller` finds the one that
+is unfinished and cancels that.
+"""
 
 from __future__ import annotations
 
@@ -32,10 +37,10 @@ class Canceller:
     def __init__(self, store: Tessera, reason: str) -> None:
         self._store = store
         self._reason = reason
-        teams: list[str] = []
+        coding_queues: list[str] = []
         with suppress(Forbidden, ScopeDenied):  # the key may still cancel
-            teams = with_landings({queue.name for queue in store.queues()})
-        self._queues = {name + suffix for name in teams for suffix in ("", LANDING_QUEUE_SUFFIX)}
+            coding_queues = with_landings({queue.name for queue in store.queues()})
+        self._queues = {name + suffix for name in coding_queues for suffix in ("", LANDING_QUEUE_SUFFIX)}
         self.may_land: list[str] = []
 
     def cancel(self, task_id: str) -> TaskView:
@@ -46,7 +51,7 @@ class Canceller:
         """
         if not self._is_coding_task(task_id):
             return self._store.cancel(task_id, self._reason)
-        stopped = self._stop(task_id, lambda each: self._store.cancel(each, self._reason))
+        stopped = self._stop(task_id, lambda stored_id: self._store.cancel(stored_id, self._reason))
         if not stopped:
             raise InvalidState(self._describe_end(task_id))
         return self._store.task(stopped[0])
@@ -63,28 +68,28 @@ class Canceller:
             if part.passed_over:
                 raise InvalidState(part.passed_over[task_id])
 
-        reasons = result.passed_over
+        skip_reasons = result.passed_over
         for task_id in filter(self._is_coding_task, dict.fromkeys(task_ids)):
             try:
                 if self._stop(task_id, cancel_stored):
-                    reasons.pop(task_id, None)
-                elif task_id in reasons:
-                    reasons[task_id] = self._describe_end(task_id)
+                    skip_reasons.pop(task_id, None)
+                elif task_id in skip_reasons:
+                    skip_reasons[task_id] = self._describe_end(task_id)
             except InvalidState as error:
-                reasons[task_id] = error.detail
+                skip_reasons[task_id] = error.detail
                 self.may_land.append(task_id)
-        cancelled = [task_id for task_id in dict.fromkeys(task_ids) if task_id not in reasons]
-        return replace(result, cancelled=cancelled, descendants=descendants, passed_over=reasons)
+        cancelled = [task_id for task_id in dict.fromkeys(task_ids) if task_id not in skip_reasons]
+        return replace(result, cancelled=cancelled, descendants=descendants, passed_over=skip_reasons)
 
     def continued_tasks(self) -> dict[str, str]:
         """Map each done task whose work continues to its unfinished round or landing, by their ids."""
-        found = {}
+        continued = {}
         for task_id in filter(self._is_coding_task, self._later_stages()):
             current = Round.newest(self._store, task_id)
-            done = [each for each in (*current.earlier, current.task) if each.state == "done"]
+            done = [task for task in (*current.earlier, current.task) if task.state == "done"]
             if done:
-                found[done[0].task_id] = current.last.task_id
-        return found
+                continued[done[0].task_id] = current.last.task_id
+        return continued
 
     def _later_stages(self) -> Iterator[str]:
         """Yield the ids of the unfinished landings and later rounds."""
@@ -142,6 +147,7 @@ class Canceller:
 
 
 def _is_later_stage(task: FoundTask) -> bool:
+    """Return True for a landing, and for an agent's task in any round but the first."""
     return task.kind == LANDING_KIND or round_of(task.original_id or task.task_id)[0] > 0
 
 

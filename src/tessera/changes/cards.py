@@ -1,4 +1,9 @@
-"""Build the cards of the team board, one for each change, and the page behind each card."""
+"""Build the cards of the team board, one for each change, and the page behind each card.
+
+A *change* is a coding task with all that follows until its work is merged. Its `Chain` has the agent's task
+of each *round* of work, and the *landings*: the tasks that check and merge its branch. `loading.py` reads
+these, and gives each change a `Position`, which decides its column. A task's *brief* is its input.
+"""
 
 from __future__ import annotations
 
@@ -197,12 +202,12 @@ class CardMaker:
         """Build a `Card` (a task's summary on the kanban board) for each task in `entries`."""
         tx = self._loader.tx
         chains = [chain for chain, _ in entries]
-        awaited = [each for _, position in entries for each in position.waits_for[:AWAITED_MAX]]
-        firsts = [chain.tasks[0] for chain in (*chains, *awaited)]
-        described = (*firsts, *(chain.tasks[-1] for chain in chains))
+        awaited = [dependency for _, position in entries for dependency in position.waits_for[:AWAITED_MAX]]
+        first_tasks = [chain.tasks[0] for chain in (*chains, *awaited)]
+        described = (*first_tasks, *(chain.tasks[-1] for chain in chains))
         rows = by_serial(tx, "short_briefs_of_tasks", described, chars=_BRIEF_CHARS_MAX)
         self._briefs = {serial: row.text for serial, row in rows.items()}
-        titles = self._titles(firsts)
+        titles = self._titles(first_tasks)
         started = [task for chain in chains for task in (*chain.tasks, *chain.landings) if task.row.attempts]
         workers = {serial: row.worker for serial, row in by_serial(tx, "last_workers", started).items()}
         self.progress = by_serial(tx, "progress_of_tasks", started)
@@ -216,31 +221,35 @@ class CardMaker:
     ) -> Card:
         first = chain.tasks[0]
         last = chain.last
-        rounds = max(round_of(task.task_id)[0] for task in chain.tasks)
+        last_round = max(round_of(task.task_id)[0] for task in chain.tasks)
         agent = ""
         model = ""
-        name = ""
+        worker_name = ""
         causes = reversed(self._brief(chain.tasks[-1]).returned.causes)
-        resumed = {rounds - age for age, cause in enumerate(causes) if cause == Cause.RESUMED}
-        worked = (task for task in chain.tasks if round_of(task.task_id)[0] not in resumed)
+        # `causes` is newest first. A resumed round only follows up on a pull request, so no agent works in
+        # it.
+        agentless_rounds = {last_round - age for age, cause in enumerate(causes) if cause == Cause.RESUMED}
+        worked = (task for task in chain.tasks if round_of(task.task_id)[0] not in agentless_rounds)
         for task in () if position.waits_for else sorted(worked, key=lambda task: task.row.serial):
             serial = task.row.serial
             saved = self.checkpoints.get(serial, stored.Checkpoint())
             spent = self._spending.get(serial)
-            own = task.row.worker or workers.get(serial, "")
-            started = agent_name(own, task.task_id, task.queue)
-            name = started or name
-            worker = own.partition("@")[0]
+            worker_id = task.row.worker or workers.get(serial, "")
+            started_name = agent_name(worker_id, task.task_id, task.queue)
+            worker_name = started_name or worker_name
+            worker = worker_id.partition("@")[0]
             if saved.program or worker:
-                agent = started if started != own else saved.program or worker
+                agent = started_name if started_name != worker_id else saved.program or worker
                 model = saved.model or (spent.model if spent else "")
         spending = [self._spending.get(task.row.serial) for task in (*chain.tasks, *chain.landings)]
         paid = [
-            task for task in chain.tasks if task.row.attempts and round_of(task.task_id)[0] not in resumed
+            task
+            for task in chain.tasks
+            if task.row.attempts and round_of(task.task_id)[0] not in agentless_rounds
         ]
-        paid = paid[: -1 if position.waits_for else None] + [
-            task for task in chain.landings if self._is_reviewed(task)
-        ]
+        if position.waits_for:  # the last task was only claimed and released again
+            paid = paid[:-1]
+        paid += [task for task in chain.landings if self._is_reviewed(task)]
         return Card(
             task_id=first.task_id,
             last_id=last.task_id,
@@ -248,20 +257,24 @@ class CardMaker:
             title=titles[first.task_id],
             position=position,
             waits_for=[
-                Dependency(task_id := each.tasks[0].task_id, titles[task_id], self._positions.of(each).stage)
-                for each in position.waits_for[:AWAITED_MAX]
+                Dependency(
+                    awaited.tasks[0].task_id,
+                    titles[awaited.tasks[0].task_id],
+                    self._positions.of(awaited).stage,
+                )
+                for awaited in position.waits_for[:AWAITED_MAX]
             ],
             agent=agent,
             model="" if model == agent.partition("#")[0] else model,
             cost_usd=sum(spent.cost_usd for spent in spending if spent),
             unpriced=sum(spent.unpriced for spent in spending if spent),
-            sent_back=max(0, rounds - len(resumed)),
+            sent_back=max(0, last_round - len(agentless_rounds)),
             issue=self._brief(first).forge_issue,
             pull_request=self._pull_request(chain),
             can_retry=last.row.state in FAILED,
             can_cancel=last.row.state not in ENDED,
             landed=chain.landed,
-            worker=name,
+            worker=worker_name,
             is_unmeasured=any(task.row.serial not in self._spending for task in paid)
             or any(spent.unpriced for spent in spending if spent),
             is_delegated=ORIGIN in (first.row.labels or ""),
@@ -343,9 +356,9 @@ def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
     ids = {task.task_id, task.requeued_as} if task else set()
     chain = next(
         (
-            each
-            for each in positions.chains
-            if any(one.task_id in ids for one in (*each.tasks, *each.landings))
+            candidate
+            for candidate in positions.chains
+            if any(member.task_id in ids for member in (*candidate.tasks, *candidate.landings))
         ),
         None,
     )
@@ -358,15 +371,19 @@ def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
     first = chain.tasks[0]
     (card,) = maker.cards([(chain, positions.of(chain))])
     briefs = by_serial(tx, "short_briefs_of_tasks", [first], chars=10 * SHOWN_CHARS_MAX)
-    brief = next((lenient.decode(each.text, dict) for each in briefs.values()), None) or {}
+    brief = next((lenient.decode(brief_row.text, dict) for brief_row in briefs.values()), None) or {}
     return Details(
         card=card,
         text=text if isinstance(text := brief.get("do"), str) else "",
         created_at=first.row.created_at,
         work=_work(tx, chain),
         landings=[
-            _landing(each.task_id, loader.outcomes.get(each.task_id), maker.checkpoints.get(each.row.serial))
-            for each in chain.landings
+            _landing(
+                landing.task_id,
+                loader.outcomes.get(landing.task_id),
+                maker.checkpoints.get(landing.row.serial),
+            )
+            for landing in chain.landings
         ],
     )
 
@@ -391,7 +408,8 @@ def changes_of(
 
 
 def _work(tx: Transaction, chain: Chain[CardTask]) -> Work | None:
-    finished = [each for each in chain.tasks if each.row.state == DONE]
+    """Return the diff of the round that has landed, or else of the latest one, with the latest answer."""
+    finished = [task for task in chain.tasks if task.row.state == DONE]
     if not finished:
         return None
     author = chain.landed_round.task if chain.landed_round else finished[-1]

@@ -1,8 +1,11 @@
 """Follow a change through its rounds, and decide whether and how it has ended.
 
-A chain holds a task that the user added and its follow-up tasks. Each round has an agent's task, and then a
-landing that merges or accepts its work. Either can be requeued. The newest round decides the status, except
-that a round which changes nothing leaves landed work landed. `state` adds what unfinished work waits for.
+A *change* is a task that the user gave to a coding agent, with its follow-up tasks. A `Chain` holds them all.
+Each *round* has an agent's task, and then a *landing*: a task that merges or accepts its work, or sends it
+back for another round. Either can be requeued, and a task with its requeues is a *lineage*.
+
+The newest round decides the status, except that a round which changes nothing leaves landed work landed.
+`state.py` adds what unfinished work waits for.
 
 Why: docs/decisions/coding-agents.md#one-state-machine-follows-a-task
 """
@@ -182,19 +185,20 @@ def follow(records: Records[M], task_id: str) -> Chain[M] | None:
         tasks += lineage
         landing_id = derived_id("land", lineage[-1].task_id)
         is_done = lineage[-1].state == "done"
-        tries = records.lineage(landing_id) if is_done else ()
-        landings += tries
-        landing = None
+        landing_lineage = records.lineage(landing_id) if is_done else ()
+        landings += landing_lineage
+        landing = landing_lineage[-1] if landing_lineage else None
         outcome = None
         has_expired = is_done and records.was_removed(landing_id)
-        if tries and (landing := tries[-1]).state == "done":
-            outcome = records.outcome(tries[-1].task_id)
+        if landing_lineage and landing_lineage[-1].state == "done":
+            outcome = records.outcome(landing_lineage[-1].task_id)
             has_expired = outcome is None
             if isinstance(outcome, Landed):
-                landed_rounds.append(LandedRound(lineage[-1], tries[-1], outcome))
-        # Rounds are named after the requeue that did the first work.
-        named = lineage[0] if round_of(lineage[0].task_id)[0] else lineage[-1]
-        next_id = outcome.sent_back_as if isinstance(outcome, SentBack) else next_round_id(named.task_id)
+                landed_rounds.append(LandedRound(lineage[-1], landing_lineage[-1], outcome))
+        # The next round's id derives from the last requeue of the first round, but from the original task of
+        # a later round (one whose number is not 0).
+        namesake = lineage[0] if round_of(lineage[0].task_id)[0] else lineage[-1]
+        next_id = outcome.sent_back_as if isinstance(outcome, SentBack) else next_round_id(namesake.task_id)
         while not (lineage := records.lineage(next_id)) and records.was_removed(next_id):
             next_id = next_round_id(next_id)
             has_expired = True
@@ -223,8 +227,10 @@ class Snapshot(Generic[M]):
         self._members = [task for task, _ in members]
         self._lineages: dict[str, list[M]] = {}
         for task, latest in members:
-            self._lineages[task.task_id] = self._lineages.setdefault(latest or task.task_id, [])
-            self._lineages[task.task_id].append(task)
+            lineage = self._lineages.setdefault(latest or task.task_id, [])  # shared by all its members
+            self._lineages[task.task_id] = lineage
+            lineage.append(task)
+        # The number of the highest round, by the id of the first round.
         self._rounds = {first: number for number, first in sorted(map(round_of, self._lineages))}
 
     def lineage(self, task_id: str) -> Sequence[M]:
@@ -245,11 +251,11 @@ class Snapshot(Generic[M]):
 
         `replaced` has the ids of the tasks to omit, because an edit of their plan has superseded them.
         """
-        found = []
+        chains = []
         counted = set[str]()
         for task in self._members:  # a task precedes those that continue it
-            is_own = task.queue in queues and task.kind != JOIN_KIND and task.task_id not in replaced
-            if is_own and task.task_id not in counted and (chain := follow(self, task.task_id)):
-                found.append(chain)
-                counted.update(each.task_id for each in chain.tasks)
-        return found
+            is_users = task.queue in queues and task.kind != JOIN_KIND and task.task_id not in replaced
+            if is_users and task.task_id not in counted and (chain := follow(self, task.task_id)):
+                chains.append(chain)
+                counted.update(member.task_id for member in chain.tasks)
+        return chains

@@ -1,4 +1,8 @@
-"""Follow competing attempts, and drop the others once one has landed.
+"""Follow competing attempts at one change, and drop the others once one has been merged.
+
+A user can have several agents work on the same request. Each *attempt* is a separate coding task, and the
+others are its *rivals*. Only one may *land* (be merged). An attempt's `Chain` has its agent's task for each
+round of work, and its *landings*, the tasks that check and merge the branch.
 
 Why: docs/decisions/team.md#attempts-compete
 """
@@ -40,7 +44,7 @@ class Attempts:
         for number, task_id in enumerate(task_ids, 1):
             with suppress(NotFound):
                 chain = chain_of(store, task_id)
-                if any(each.task_id == task.task_id for each in chain.tasks):
+                if any(member.task_id == task.task_id for member in chain.tasks):
                     self._own = chain
                     self.number = number
                 else:
@@ -59,8 +63,8 @@ class Attempts:
     @property
     def has_lost(self) -> bool:
         """True if another attempt has landed. A cancellation still shows that after the winner's removal."""
-        steps = (*self._own.tasks, *self._own.landings) if self._own else ()
-        was_dropped = any(each.cancel_reason == DROPPED for each in steps)
+        own_tasks = (*self._own.tasks, *self._own.landings) if self._own else ()
+        was_dropped = any(task.cancel_reason == DROPPED for task in own_tasks)
         return not self.has_won and (was_dropped or self.winner is not None)
 
     def drop_rivals(self) -> None:
@@ -75,7 +79,7 @@ class Attempts:
 def rivals_of(store: Tessera, lease: Lease) -> set[str]:
     """Return the ids of all rounds and landings of a leased task's rivals, which are kept from its agent."""
     rivals = Attempts(store, store.task(lease.task_id)).rivals if call_in(lease.brief).is_attempt else []
-    return {each.task_id for chain in rivals for each in (*chain.tasks, *chain.landings)}
+    return {task.task_id for chain in rivals for task in (*chain.tasks, *chain.landings)}
 
 
 def for_dependents(store: Tessera, chain: Chain[TaskView]) -> Chain[TaskView]:
@@ -83,7 +87,7 @@ def for_dependents(store: Tessera, chain: Chain[TaskView]) -> Chain[TaskView]:
     if not chain.has_ended:
         return chain
     attempts = Attempts(store, chain.tasks[-1])
-    unfinished = (each for each in attempts.rivals if not each.has_ended)
+    unfinished = (rival for rival in attempts.rivals if not rival.has_ended)
     return chain if attempts.has_won else attempts.winner or next(unfinished, chain)
 
 

@@ -1,4 +1,8 @@
-"""Decide where an API key is offered to add a task in words. The operations enforce the same rules."""
+"""Decide which queues to offer to a user who adds a task by typing its text.
+
+The offer depends on the caller's API key, and `enqueue` and `define_queue` enforce the same rules. A queue
+that has a merge queue is for coding agents. The queues that those use internally are never offered.
+"""
 
 from __future__ import annotations
 
@@ -35,11 +39,11 @@ def destinations(tx: Transaction, runtime: Runtime, caller: Caller, request: Non
         return Destinations()
     queues: list[QueueRow] = tx.all("all_queues")
     names = {queue.name for queue in queues}
-    teams = with_landings(names)
-    closed = helper_queues(teams) | {queue.name for queue in queues if queue.workspace_id}
+    coding_queues = with_landings(names)
+    excluded = helper_queues(coding_queues) | {queue.name for queue in queues if queue.workspace_id}
     kinds = {}
-    for name in sorted(names - closed):
-        kind = CODING_KIND if name in teams else DEFAULT_KIND
+    for name in sorted(names - excluded):
+        kind = CODING_KIND if name in coding_queues else DEFAULT_KIND
         if grants.sees_queue(caller, name) and _has_kind(caller, kind):
             kinds[name] = kind
     has_unused_name = caller.queues is None or not caller.queues <= names

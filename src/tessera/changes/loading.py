@@ -1,4 +1,9 @@
-"""Read many changes in one transaction, for the team board and the tree of a job."""
+"""Read many changes in one transaction, for the team board and the tree of a job.
+
+A *change* is a task for a coding agent, with its follow-up tasks: retries, further *rounds* of work, and
+*landings*, which check and merge its branch. `Loader` reads them and groups them into one `Chain` per change.
+`Positions` then works out each change's state and column. A *job* is a set of tasks that an agent delegated.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +53,7 @@ from tessera.queue.state.lineages import Lineages
 from tessera.storage.port import Transaction
 
 TASKS_MAX: Final = 1_500  # of each state
-_NO_SERIAL: Final = 2**53
+_NO_SERIAL: Final = 2**53  # greater than any task's serial (row number)
 _LINKS_MAX: Final = 10 * TASKS_MAX
 
 
@@ -75,7 +80,11 @@ def coding_queues(tx: Transaction, caller: Caller) -> list[str]:
     """
     queues = tasks.visible_queues(tx, caller)
     return with_landings(
-        {each.name for each in queues if each.workspace_id is None and grants.sees_queue(caller, each.name)}
+        {
+            queue.name
+            for queue in queues
+            if queue.workspace_id is None and grants.sees_queue(caller, queue.name)
+        }
     )
 
 
@@ -119,25 +128,30 @@ class Loader:
 
         If there are too many, the oldest unfinished tasks and the newest finished tasks are loaded.
         """
-        own = [number for number, name in self._names.items() if name in queues]
-        landings = [
+        agent_queues = [number for number, name in self._names.items() if name in queues]
+        landing_queues = [
             number
             for number, name in self._names.items()
             if name.removesuffix(LANDING_QUEUE_SUFFIX) in queues and name not in queues
         ]
-        wanted = [(own, [state]) for state in (LEASED, READY, WAITING, DONE, DEAD, CANCELLED)]
+        wanted = [(agent_queues, [state]) for state in (LEASED, READY, WAITING, DONE, DEAD, CANCELLED)]
         rows: list[TaskRow] = []
         is_complete = True
-        for numbers, states in (*wanted, (landings, [LEASED, READY, WAITING]), (landings, [DEAD])):
+        for numbers, states in (
+            *wanted,
+            (landing_queues, [LEASED, READY, WAITING]),
+            (landing_queues, [DEAD]),
+        ):
             params = dict(
                 queues=json_text(numbers), states=json_text(states), kind=None, effect=None, awake_at=None
             )
             if states[0] in (DONE, *FAILED):
-                found = self.tx.all("latest_tasks_of", before=_NO_SERIAL, limit=TASKS_MAX + 1, **params)
+                page = self.tx.all("latest_tasks_of", before=_NO_SERIAL, limit=TASKS_MAX + 1, **params)
             else:
-                found = self.tx.all("earliest_tasks_of", after=0, limit=TASKS_MAX + 1, **params)
-            is_complete &= len(found) <= TASKS_MAX
-            rows += found[:TASKS_MAX]
+                page = self.tx.all("earliest_tasks_of", after=0, limit=TASKS_MAX + 1, **params)
+            if len(page) > TASKS_MAX:
+                is_complete = False
+            rows += page[:TASKS_MAX]
         self.add(rows)
         return is_complete
 
@@ -146,7 +160,7 @@ class Loader:
         while new := self._keep(rows):
             requeued = [task.row.serial for task in new if task.row.state in FAILED or task.row.requeued_from]
             self._lineages.load(requeued)
-            serials = {each for serial in requeued for each in self._lineages.serials(serial)}
+            serials = {member for serial in requeued for member in self._lineages.serials(serial)}
             ids = sorted(self._linked_ids(new) - self._known)
             self._known.update(ids)
             rows = [
@@ -169,11 +183,12 @@ class Loader:
         snapshot = Snapshot(
             [(task, task.requeued_as) for task in members.values()], self.outcomes, unresolved
         )
-        found = snapshot.chains(self.queues, replaced)
+        all_chains = snapshot.chains(self.queues, replaced)
         kinds = self._caller.kinds
-        return [chain for chain in found if kinds is None or chain.tasks[0].kind in kinds]
+        return [chain for chain in all_chains if kinds is None or chain.tasks[0].kind in kinds]
 
     def _keep(self, rows: Iterable[TaskRow]) -> list[CardTask]:
+        """Store the rows that are new and in a readable queue, and return them as `CardTask` objects."""
         new = {
             row.serial: CardTask(row, row.task_id, name, row.kind, STATES[row.state], row.last_error)
             for row in rows
@@ -184,6 +199,7 @@ class Loader:
         return list(new.values())
 
     def _linked_ids(self, loaded: list[CardTask]) -> set[str]:
+        """Return the ids that related tasks would have, and store the outcomes of the finished landings."""
         done = [task for task in loaded if task.row.state == DONE]
         ids = {derived_id("land", task.task_id) for task in done if task.queue in self.queues}
         ids.update(next_round_id(task.task_id) for task in loaded if task.queue in self.queues)
@@ -276,7 +292,7 @@ class Positions:
         is_current = progress and chain.last.state == "leased" and progress.fencing_token == row.fencing_token
         line, fraction = (progress.line or "", progress.fraction) if progress and is_current else ("", None)
         # A task is claimed and released again and again until the work of its dependencies has landed.
-        awaited = {} if line else {id(each): each for each in self._awaited(row.serial, set())}
+        awaited = {} if line else {id(other): other for other in self._awaited(row.serial, seen=set())}
         saved = lenient.decode(progress.checkpoint, stored.Checkpoint) if progress and chain.landing else None
         questions = self._questions.get(row.serial, ())
         facts = Facts(
@@ -284,7 +300,7 @@ class Positions:
             wait_reason=None if row.wait_reason is None else WAIT_REASONS[row.wait_reason],
             checkpoint=saved or stored.Checkpoint(),
             awaits_dependency=bool(awaited),
-            has_failed_dependency=any(each.purpose == "dependency" for each in questions),
+            has_failed_dependency=any(question.purpose == "dependency" for question in questions),
             is_withdrawn=chain.tasks[-1].row.serial in self._withdrawn,
         )
         state = state_of(chain, facts)
@@ -308,26 +324,29 @@ class Positions:
         note = f"Will be retried: {redact(row.last_error)}" if row.failures and row.last_error else ""
         return Position(state, row.created_at, note)
 
-    def _asking(self, state: State, asked: Question, task: CardTask) -> Position:
-        problem = problems.kind_of(asked)
-        text = problems.description_in(asked.question)[1] if problem else asked.question
+    def _asking(self, state: State, question: Question, task: CardTask) -> Position:
+        """Return the position of a change whose newest task has an open question."""
+        problem = problems.kind_of(question)
+        text = problems.description_in(question.question)[1] if problem else question.question
         ask = Ask(
-            question_id=asked.question_id,
+            question_id=question.question_id,
             task_id=task.task_id,
             text=text,
-            is_parked=asked.park is not None,
-            is_review=asked.purpose == "review",
+            is_parked=question.park is not None,
+            is_review=question.purpose == "review",
             problem=problem,
-            is_acceptance=asked.purpose == "acceptance",
+            is_acceptance=question.purpose == "acceptance",
         )
-        since = instant_us(asked.asked_at)
+        since = instant_us(question.asked_at)
         if ask.is_review:
             return Position(state, since, "waiting for your review", ask=ask)
         if problem is problems.Kind.IDLE:
-            source = "check" if asked.queue.endswith(LANDING_QUEUE_SUFFIX) else "agent"
-            return Position(state, problems.idle_since(asked), f"Idle: no output from its {source}", ask=ask)
+            source = "check" if question.queue.endswith(LANDING_QUEUE_SUFFIX) else "agent"
+            return Position(
+                state, problems.idle_since(question), f"Idle: no output from its {source}", ask=ask
+            )
         if problem is problems.Kind.DEPENDENCY:
-            if failed := self._chain_of.get(asked.subject.get("task", "")):
+            if failed := self._chain_of.get(question.subject.get("task", "")):
                 return Position(state, since, ask=ask, waits_for=(failed,))
             return Position(state, since, "Needs a task that has failed", ask=ask)
         return Position(state, since, text, ask=ask)

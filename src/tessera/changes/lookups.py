@@ -6,6 +6,9 @@ A change consists of the user's task and its follow-ups. Those are requeues, and
 - `tick:ID` ticks off the task in its plan file.
 - `againN:ID` returns the branch to the agent for the Nth round of changes ("rework").
 
+Each pass of the agent is a *round*, and a task with its requeues is a *lineage*. `chains.follow` collects
+them all in a `Chain`, using one of the readers here.
+
 Retention may have removed any of them. `LookupsWithRemoved` reads what it has left of their endings.
 """
 
@@ -88,7 +91,7 @@ def checkpoint_of(store: Tessera, task_id: str) -> stored.Checkpoint:
 
 def output_of(store: Tessera, task_id: str) -> dict[str, Any]:
     """Read the fields of a task's output. Empty unless the task is done."""
-    output = next((each.output for each in store.results(task_id) if each.ok), None)
+    output = next((result.output for result in store.results(task_id) if result.ok), None)
     return output if isinstance(output, dict) else {}
 
 
@@ -114,14 +117,19 @@ class Lookups:
 
     def lineage(self, task_id: str) -> list[TaskView]:
         if task_id not in self._lineages:
-            found: list[TaskView] = []
+            members: list[TaskView] = []
             task = self._read(task_id, follow=True)
-            while task is not None and len(found) <= REQUEUES_MAX:
-                found.insert(0, task)
+            while task is not None and len(members) <= REQUEUES_MAX:
+                members.insert(0, task)
                 task = self._read(task.requeued_from) if task.requeued_from else None
-            if found and all(each.task_id != task_id for each in found) and (task := self._read(task_id)):
-                found.insert(0, task)
-            self._lineages |= dict.fromkeys((task_id, *(each.task_id for each in found)), found)
+            # Include the requested task even if the walk back did not reach it.
+            if (
+                members
+                and all(member.task_id != task_id for member in members)
+                and (task := self._read(task_id))
+            ):
+                members.insert(0, task)
+            self._lineages |= dict.fromkeys((task_id, *(member.task_id for member in members)), members)
         return self._lineages[task_id]
 
     def outcome(self, landing_id: str) -> stored.Outcome | None:
@@ -152,7 +160,7 @@ def steps_of(lookup: Lookup, task_id: str) -> list[RelatedTask]:
     """
     records = Lookups(lookup)
     first = task_id
-    own = lineage = records.lineage(task_id)
+    own_lineage = lineage = records.lineage(task_id)
     while lineage and (first := lineage[0].task_id) != original_id(first):
         # If the original task has been removed, a landing still leads to its own round.
         landed = first.removeprefix("land:").removeprefix("tick:")
@@ -165,10 +173,10 @@ def steps_of(lookup: Lookup, task_id: str) -> list[RelatedTask]:
         ids = (derived_id(prefix, task.task_id) for prefix in ("land", "tick"))
         steps += [
             RelatedTask(role, task),
-            *(RelatedTask("landing", each) for name in ids for each in records.lineage(name)),
+            *(RelatedTask("landing", follow_up) for name in ids for follow_up in records.lineage(name)),
         ]
     known = {step.task.task_id for step in steps}
-    return steps + [RelatedTask("task", task) for task in own if task.task_id not in known]
+    return steps + [RelatedTask("task", task) for task in own_lineage if task.task_id not in known]
 
 
 class Removed(NamedTuple):
@@ -191,9 +199,9 @@ class LookupsWithRemoved:
         self._endings: dict[str, Ending] = {}
 
     def lineage(self, task_id: str) -> Sequence[Member]:
-        found = self._stored.lineage(task_id)
-        if found or (ending := self._endings.get(task_id)) is None:
-            return found
+        members = self._stored.lineage(task_id)
+        if members or (ending := self._endings.get(task_id)) is None:
+            return members
         earlier = [] if ending.task_id == task_id else [Removed(task_id, "dead")]
         if ending.state is None:
             return [*earlier, *self._stored.lineage(ending.task_id)]

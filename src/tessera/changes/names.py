@@ -1,4 +1,9 @@
-"""Naming conventions for a team's tasks and queues, such as the `land:` prefix of merge tasks."""
+"""Naming conventions for the tasks and queues of coding agents.
+
+A task's follow-up tasks are linked to it only by their ids. `land:ID` is its *landing*, which checks and
+merges the agent's branch in the queue `QUEUE.landing`. `againN:ID` is a further *round* of work, such as a
+repair. A task's *brief* is its input.
+"""
 
 from __future__ import annotations
 
@@ -115,13 +120,16 @@ def worker_titles(workers: Collection[str], queues: Iterable[str]) -> dict[str, 
     A merge worker pays only for reviews. It is named after the team, or after one of `queues`. A name keeps
     its machine and checkout if it would otherwise be ambiguous.
     """
-    teams = {queue.removesuffix(LANDING_QUEUE_SUFFIX) for queue in queues}
-    landers = {"team-landing": "reviews"} | {f"landing-{queue}": f"reviews of {queue}" for queue in teams}
-    started = [found for worker in workers if (found := STARTED_WORKER.fullmatch(worker))]
-    titles = [landers.get(found[1], f"{found[1]} (started)") for found in started]
+    coding_queues = {queue.removesuffix(LANDING_QUEUE_SUFFIX) for queue in queues}
+    merge_worker_titles = {"team-landing": "reviews"} | {
+        f"landing-{queue}": f"reviews of {queue}" for queue in coding_queues
+    }
+    # A match has the worker's name in group 1, and its machine and checkout in group 2.
+    started = [match for worker in workers if (match := STARTED_WORKER.fullmatch(worker))]
+    titles = [merge_worker_titles.get(match[1], f"{match[1]} (started)") for match in started]
     return {
-        found[0]: title if titles.count(title) == 1 else f"{title} in {found[2]}"
-        for found, title in zip(started, titles, strict=True)
+        match[0]: title if titles.count(title) == 1 else f"{title} in {match[2]}"
+        for match, title in zip(started, titles, strict=True)
     }
 
 
@@ -146,5 +154,5 @@ def attempt_ids(group: str, count: int) -> list[str]:
 
 def attempt_group(first_id: str) -> str:
     """Return what the ids of competing attempts share, given that of a first task, or else ""."""
-    found = _ATTEMPT_ID.fullmatch(first_id)
-    return found[1] if found else ""
+    match = _ATTEMPT_ID.fullmatch(first_id)
+    return match[1] if match else ""

@@ -44,6 +44,7 @@ def takes_answer(question: Question) -> bool:
 
 def idle_since(question: Question) -> int:
     """Return when the agent that `question` reports as idle was last active."""
+    # Nine digits at most, so that a malformed value cannot give an absurd time.
     seconds = question.subject.get("seconds", "")[:9]
     return instant_us(question.asked_at) - (int(seconds) * SECOND_US if seconds.isdecimal() else 0)
 

@@ -1,7 +1,10 @@
-"""Read the newest round of a user's task, and start another one on a person's behalf.
+"""Read the newest round of a user's coding task, and start another one on a person's behalf.
 
-A round is an agent's task and its landing. The CLI and the web UI both use this module, so it needs no
-repository.
+A *round* is one pass of an agent over the work: the agent's task, and then its *landing*, the task that
+checks and merges the branch. A later round has the reason for it, and the work so far, in its input (`brief`)
+under the key `RETURNED`. A *lead* is the agent that the user talks to, which delegates such tasks.
+
+The CLI and the web UI both use this module, so it needs no repository.
 """
 
 from __future__ import annotations
@@ -56,17 +59,19 @@ class Round:
     def newest(cls, store: Tessera, task_id: str) -> Round:
         """Read the round, given any of the task's ids. Raise `InvalidState` if it is not a coding task."""
         steps = steps_of(lambda name, follow: store.task(name, follow=follow), store.task(task_id).task_id)
-        index = max(number for number, step in enumerate(steps) if step.role != "landing" or not number)
+        # The last of the agent's tasks, or else the first step.
+        index = max(number for number, step in enumerate(steps) if step.role != "landing" or number == 0)
         task = steps[index].task
         earlier = [step.task for step in steps[:index]]
         last = steps[-1].task if task.state == "done" else task
-        found = cls(store, task, last, earlier, _fields(_fields(task.brief).get(RETURNED)))
-        if not {"worktree", "program"} <= found.checkpoint(task).keys() and not any(
-            found.returned or queue.name == task.queue + LANDING_QUEUE_SUFFIX for queue in store.queues()
+        newest = cls(store, task, last, earlier, _fields(_fields(task.brief).get(RETURNED)))
+        # A coding task has an agent's checkpoint, is a later round, or is in a queue that has a merge queue.
+        if not {"worktree", "program"} <= newest.checkpoint(task).keys() and not any(
+            newest.returned or queue.name == task.queue + LANDING_QUEUE_SUFFIX for queue in store.queues()
         ):
             advice = "Send it text with `tessera tell`, or run it again with `tessera retry` and no comment"
             raise InvalidState(f"{task_id} is not a coding agent's task. {advice}")
-        return found
+        return newest
 
     @property
     def original_id(self) -> str:
@@ -106,14 +111,14 @@ class Round:
         """
         store = self.store
         task = self.task
-        times = self.returned.get("times", 0)
+        round_number = self.returned.get("times", 0)
         if task.kind == CALL_KIND and cause is not Cause.RESUMED:
             raise InvalidState(
                 f"{self.original_id} is part of the workflow {task.parent_id}, which decides what happens"
                 " to its work. Steer it with `tessera tell`, or repeat the workflow with"
                 " `tessera retry TASK --copy`"
             )
-        if any(each.cancel_reason == DROPPED for each in (*self.earlier, self.last)):
+        if any(step.cancel_reason == DROPPED for step in (*self.earlier, self.last)):
             raise InvalidState(
                 f"{self.original_id} was dropped, because another attempt has landed. Continue that one, or"
                 " delegate a new change"
@@ -123,10 +128,14 @@ class Round:
                 f"{self.original_id} has a pull request: comment on it, or push to its branch. To start"
                 " over, close the pull request first"
             )
-        held = (each for worker in store.workers() for each in worker.tasks if each.task_id == task.task_id)
-        landings = (each.brief for each in (*self.earlier, self.last) if each.queue != task.queue)
+        # The new round needs the same locks (`alone`). A running task's worker reports them. Otherwise they
+        # are recorded in the input of a landing, or of this round.
+        held = (
+            lease for worker in store.workers() for lease in worker.tasks if lease.task_id == task.task_id
+        )
+        landings = (step.brief for step in (*self.earlier, self.last) if step.queue != task.queue)
         recorded = next(landings, self.returned)
-        locks = next((each.alone for each in held), recorded.get("alone", []))
+        locks = next((lease.alone for lease in held), recorded.get("alone", []))
         returned = {"branch": "", "commit": UNKNOWN_COMMIT, **work, "why": why, "alone": locks}
         returned["requests"] = [*self.returned.get("requests", ()), *([why] if cause is Cause.REDO else ())]
         routing = addressing(task, self.output(task))
@@ -142,8 +151,8 @@ class Round:
             priority=task.priority,
             brief=task.brief
             | changes
-            | {RETURNED: returned | {"times": times + 1, "task": self.original_id, "causes": causes}},
-            task_id=derived_id(f"again{times + 1}", self.original_id),
+            | {RETURNED: returned | {"times": round_number + 1, "task": self.original_id, "causes": causes}},
+            task_id=derived_id(f"again{round_number + 1}", self.original_id),
             title=title or store.handover(task.task_id).title,
             alone=locks,
             **routing,
@@ -171,4 +180,5 @@ def addressing(task: TaskView, output: dict[str, Any]) -> dict[str, Any]:
 
 
 def _fields(document: Any) -> dict[str, Any]:
+    """Return a JSON document if it is an object, or else an empty one."""
     return document if isinstance(document, dict) else {}

@@ -8,9 +8,9 @@ from tessera.core.rows import Row
 class Spending(Row, frozen=True):
     """The total cost of a task's LLM calls, and the model that the latest call used."""
 
-    serial: int
+    serial: int  # the task's row number
     cost_usd: float
-    unpriced: int
+    unpriced: int  # the calls that have no price
     model: str
 
 

@@ -1,6 +1,8 @@
-"""Give the tasks on a sender's list the state of their whole change. A first result is not the end.
+"""Show the tasks that an agent has sent with the state of their whole work, not just of their first result.
 
-The work may still have to land, may go back to an agent, or may be continued with a message.
+The store keeps a list of such tasks for each sender. A coding task is done once its agent has finished. But
+its *landing*, the task that checks and merges the branch, may then fail, and a repair or a message may start
+another *round* of work. The sender must see the newest of these.
 """
 
 from __future__ import annotations
@@ -40,7 +42,9 @@ class Rounds:
 
     def __init__(self, store: Callable[[], Tessera]) -> None:
         self._store = store
-        self._ended: dict[tuple[str, str], SentTask] = {}  # so that unread results cost a poll nothing
+        # The results for ended tasks, by task id and time of ending, so that polling does not read them
+        # again.
+        self._ended: dict[tuple[str, str], SentTask] = {}
 
     def forget(self) -> None:
         """Read the ended tasks again next time, because one may have been given another round."""
@@ -48,15 +52,17 @@ class Rounds:
 
     def follow(self, tasks: list[SentTask]) -> list[SentTask]:
         """Return the tasks as they are now. Each keeps its id."""
-        teams = cache(lambda: _coding_queues(self._store()))
-        known = self._ended
+        coding_queues = cache(lambda: _coding_queues(self._store()))
+        ended_before = self._ended
         self._ended = {}
         followed = []
         for task in tasks:
             key = task.task_id, task.since
             current = task
             if task.state in ENDED_STATES:
-                current = known.get(key) or (self._newest(task) if task.queue in teams() else task)
+                current = ended_before.get(key) or (
+                    self._newest(task) if task.queue in coding_queues() else task
+                )
             if current.state in ENDED_STATES:
                 self._ended[key] = current
             followed.append(current)
@@ -72,18 +78,20 @@ class Rounds:
         if last.task_id == task.task_id:
             return task
         state = sent_state(chain)
-        asked = None if state in ENDED_STATES else store.questions(last.task_id, open=True, limit=1).questions
+        open_questions = (
+            None if state in ENDED_STATES else store.questions(last.task_id, open=True, limit=1).questions
+        )
         labels = {key: value for key, value in task.labels.items() if key != RECIPIENT}
         return replace(
             task,
             queue=last.queue,
-            labels=labels | ({RECIPIENT: to} if (to := recipient_of(last.labels)) else {}),
+            labels=labels | ({RECIPIENT: recipient} if (recipient := recipient_of(last.labels)) else {}),
             state=state,
             wait_reason=last.wait_reason,
             worker=last.worker,
             since=max(last.updated_at, last.not_before or ""),
-            question_id=asked[0].question_id if asked else None,
-            question=asked[0].question if asked else None,
+            question_id=open_questions[0].question_id if open_questions else None,
+            question=open_questions[0].question if open_questions else None,
             reason=reason_of(chain),
         )
 

@@ -1,9 +1,11 @@
 """The state of a change. The lead's tools, the commands and the web UI only format what `state_of` returns.
 
-The change's `Chain` decides whether and how it has ended. `Facts` about its newest task decide what an
-unfinished change waits for, and whether it needs the user. Two readers collect those facts: `lookups`
-through a store's API, and `loading` in one transaction. Git has the last word on landed work: see
-`git_history.landed`.
+A *change* is a task for a coding agent, with its follow-up tasks: further *rounds* of work, and *landings*,
+which check and merge its branch. The *lead* is the agent that the user talks to.
+
+The change's `Chain` of tasks decides whether and how it has ended. `Facts` about its newest task decide what
+an unfinished change waits for, and whether it needs the user. `lookups.py` collects those facts through a
+store's API, and `loading.py` in one transaction. `git_history/landed.py` checks merged work against git.
 
 Why: docs/decisions/coding-agents.md#one-state-machine-follows-a-task
 """
@@ -87,7 +89,9 @@ class Facts:
     @property
     def problem(self) -> Question | None:
         """The newest report of something that the user must fix, such as a failing setup command."""
-        reports = (each for each in reversed(self.questions) if kind_of(each) not in _NOT_BLOCKING)
+        reports = (
+            question for question in reversed(self.questions) if kind_of(question) not in _NOT_BLOCKING
+        )
         return next(reports, None)
 
     @property

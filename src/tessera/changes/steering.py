@@ -1,6 +1,9 @@
 """Send a message to a task's agent, or have a finished task done again.
 
 A message is a note of the kind `message`. An agent's tools cannot set a note's kind.
+
+Each pass of an agent over a coding task is a *round*, and `Round.newest` finds the current one from any of
+the task's ids. A *lead* is the agent that delegated the task, and keeps a list of those that it waits for.
 """
 
 from __future__ import annotations
@@ -36,7 +39,7 @@ def tell(store: Tessera, task_id: str, text: str, name: str) -> str:
     Raise `InvalidState` if no agent will read it.
     """
     current = Round.newest(store, task_id)
-    delivery(current)
+    delivery(current)  # raises if no agent will read the message
     store.note(checked(text), current.task.task_id, worker=name, kind="message")
     # A worker saves its result and then checks for messages. With the opposite order here, one of the two
     # always notices the other.
@@ -47,6 +50,7 @@ def delivery(current: Round) -> str:
     """Return a sentence about when an agent receives a message. Raise `InvalidState` if none will."""
     task = current.task
     saved = current.checkpoint(current.task)
+    # The checkpoint shows whether the agent has already finished its part of the current attempt.
     is_finished = saved.get("finished") and saved.get("failures") == task.failures
     if is_finished or task.state not in UNFINISHED or current.is_taken_over:
         task_id = current.original_id
@@ -77,7 +81,7 @@ def return_to_leads(store: Tessera, retries: Collection[str]) -> None:
     if not retries:
         return
     with suppress(TesseraError):  # the retry itself has succeeded
-        queues = [each.name for each in store.queues() if each.name in TEAM_QUEUES]
+        queues = [config.name for config in store.queues() if config.name in TEAM_QUEUES]
         for queue, state in product(queues, UNFINISHED):
             for task in all_items(store.find_tasks, limit=PAGE_MAX, queue=queue, state=state):
                 if task.task_id in retries:

@@ -1,4 +1,9 @@
-"""The stored formats of a merge task's output and checkpoint. Do not rename their fields."""
+"""The stored formats of a merge task's output and checkpoint. Do not rename their fields.
+
+A merge task, also called a *landing*, checks, reviews and merges a coding agent's branch. Its output is an
+`Outcome`, and its `Checkpoint` is the progress that it saves between attempts. A *round* is one pass of the
+agent over the work, and a *lead* is the agent that delegated it.
+"""
 
 from __future__ import annotations
 
@@ -14,9 +19,8 @@ from tessera.changes.reviews.verdicts import Review
 
 BRANCH_PREFIX: Final = "tessera-pr/"
 UNCOMMITTED: Final = " (uncommitted)"  # after a branch's name, for the files on that branch as a target
-REMOVES_FILES: Final = (
-    "removes_files"  # in the output of an agent's task: no deleted file was merely untracked
-)
+# A key in the output of an agent's task: no deleted file was merely untracked.
+REMOVES_FILES: Final = "removes_files"
 WARNINGS: Final = "warnings"  # in the output of an agent's task: a list of texts for the user
 NOT_INSTALLED: Final = (
     "Tessera installs nothing in the user's checkout, so run the project's install command."
@@ -58,7 +62,7 @@ class Checked(Struct, frozen=True, omit_defaults=True):
     commit: str
     result: str = "passed"  # or a job's other state, such as "skipped" or "failed"
     tree: str | None = None  # only for the local check, whose commit may never have been pushed
-    tested: Tested = Tested()  # likewise
+    tested: Tested = Tested()  # also only for the local check
 
 
 class Excerpt(Struct, frozen=True, omit_defaults=True):

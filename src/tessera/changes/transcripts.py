@@ -37,7 +37,7 @@ def recent(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) 
     def lookup(task_id: str, follow: bool) -> TaskView:
         return queries.task(tx, runtime, caller, AskTask(task_id=task_id, follow=follow))
 
-    found = []
+    newest_first = []
     room = SHOWN_BYTES_MAX
     for role, task in reversed(lookups.steps_of(lookup, request.task_id)):
         serial = tasks.get_task(tx, caller, task.task_id).serial
@@ -52,5 +52,5 @@ def recent(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) 
         if sizes and after < sizes[0].position:
             read = ReadTranscript(task.task_id, after, PAGE_MAX)
             entries = operations.transcript(tx, runtime, caller, read).entries
-        found.append(Recent(role, task, entries, has_earlier=after > 0))
-    return found[::-1]
+        newest_first.append(Recent(role, task, entries, has_earlier=after > 0))
+    return newest_first[::-1]

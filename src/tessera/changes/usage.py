@@ -42,5 +42,6 @@ def total_of(calls: Iterable[tuple[float | None, object]]) -> Used:
 
 def used_by(store: Tessera, *task_ids: str, session: str = "") -> Used:
     """Return the cost and tokens of all attempts at tasks, or only those of the given `session`."""
+    # A job is the record of one model call. Its id starts with that of the agent's session.
     jobs = (job for task_id in task_ids for job in all_items(store.jobs, task_id, limit=PAGE_MAX))
     return total_of((job.cost_usd, job.usage) for job in jobs if job.job_id.startswith(session))

@@ -46,15 +46,16 @@ def work_in(output: Raw | bytes | None) -> Work | None:
 
     Return None if the output did not come from a team's agent.
     """
-    found = lenient.decode(bytes(output or b""), _Output)
-    if found is None:
+    fields = lenient.decode(bytes(output or b""), _Output)
+    if fields is None:
         return None
-    patch, cuts = _TRUNCATED.subn("", found.diff)
+    patch, cuts = _TRUNCATED.subn("", fields.diff)
+    # The parts alternate: the two file names from a section's first line, then the rest of that section.
     parts = _SECTION.split(patch)[1:]
     files = tuple(_file(names, body) for names, body in zip(parts[::2], parts[1::2], strict=True))
     diff = Diff(files, len(files), sum(file.added for file in files), sum(file.removed for file in files))
     return Work(
-        found.answer, found.branch, found.commit, found.base, diff.limited(DIFF_CHARS_SHOWN), cuts > 0
+        fields.answer, fields.branch, fields.commit, fields.base, diff.limited(DIFF_CHARS_SHOWN), cuts > 0
     )
 
 

@@ -1,4 +1,8 @@
-"""Ask the lead's repository where a change lands, and whether its commits are still there."""
+"""Ask git which branch a change is merged into, and whether its commits are still there.
+
+A *change* is a task for a coding agent. It *lands* when its work is merged, which can happen once in each
+*round* of work. The repository is that of the *lead*, the agent that the user talks to.
+"""
 
 from __future__ import annotations
 
@@ -43,6 +47,6 @@ class Branches:
     def verdicts(self, chain: Chain[TaskView]) -> dict[Landed, landed.Verdict]:
         """Look for the commit of each round of a task that has landed, oldest first."""
         task_ids = [task.task_id for task in chain.tasks]
-        rounds = {(each.outcome.landed, *task_ids): each.outcome for each in chain.landed_rounds}
-        found = landed.in_own_branches(self.git, rounds, is_their_repository=True)
-        return {each: found.get(ids, landed.Verdict(each.landed)) for ids, each in rounds.items()}
+        rounds = {(merged.outcome.landed, *task_ids): merged.outcome for merged in chain.landed_rounds}
+        by_ids = landed.in_own_branches(self.git, rounds, is_their_repository=True)
+        return {outcome: by_ids.get(ids, landed.Verdict(outcome.landed)) for ids, outcome in rounds.items()}

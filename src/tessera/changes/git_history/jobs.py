@@ -1,4 +1,8 @@
-"""Check the commits of a job's tasks against git, for the trees that commands and the web UI show."""
+"""Check the commits of a job's tasks against git, for the trees that commands and the web UI show.
+
+A *job* is the set of tasks that an agent has delegated in one conversation or for one task. The store says
+which of them have *landed* (been merged), but the user may have rewritten or reverted those commits since.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,7 @@ from tessera.models import TeamJob, TeamTask
 def checked(job: TeamJob, git: Reader | None) -> TeamJob:
     """Return `job` with the commits that have its listed tasks' work today, and with missing work marked."""
     landings: dict[landed.TaskIds, Landed] = {
-        (commit, task.task_id): Landed(commit, task.branch, "")
+        (commit, task.task_id): Landed(landed=commit, into=task.branch, branch="")
         for task in job.tasks
         for commit in task.commits
         if task.branch
@@ -37,8 +41,7 @@ def _checked(task: TeamTask, verdicts: list[landed.Verdict]) -> TeamTask:
     if task.branch.endswith(UNCOMMITTED):
         return replace(task, commits=[], note=task.note or "In your files, uncommitted")
     task = replace(task, commits=[verdict.commit for verdict in verdicts if verdict.commit])
-    if (
-        verdicts and landed.shown_stage(task.stage, verdicts[-1]) == MISSING
-    ):  # a retry replaces earlier commits
+    # Only the last commit decides, because a retry replaces the earlier ones.
+    if verdicts and landed.shown_stage(task.stage, verdicts[-1]) == MISSING:
         return replace(task, stage=MISSING, note=f"It {verdicts[-1].detail}")
     return task

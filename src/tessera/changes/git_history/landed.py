@@ -1,5 +1,9 @@
 """Check whether the work that the store lists as landed is still in its branch. Every report uses this.
 
+Work has *landed* once the merge queue has merged it, but the user may then rebase, revert or delete the
+branch. `presence.py` searches git's history and returns a `Finding`. This module chooses the branches to
+search, and turns the findings into a `Verdict` for each task.
+
 Why: docs/decisions/coding-agents.md#landed-is-checked-against-git
 """
 
@@ -81,7 +85,7 @@ def in_branch(
         }
     )
     return applied | {
-        ids: _verdict(branch, each, findings[ids], origins.get(ids)) for ids, each in landings.items()
+        ids: _verdict(branch, outcome, findings[ids], origins.get(ids)) for ids, outcome in landings.items()
     }
 
 
@@ -99,42 +103,54 @@ def in_own_branches(
     for remote, group in group_by(committed, lambda ids: landings[ids].pushed_to).items():
         with suppress(Unreadable):
             search = _Search(git, remote)
-            own = {ids: landings[ids] for ids in group if not remote or search.remote_tip(landings[ids].into)}
-            for ids, (branch, found) in search.in_own_branches(own).items():
-                if is_their_repository or found.presence is not Presence.UNSEEN:
-                    verdict = _verdict(branch, own[ids], found, (branch, found))
-                    verdicts[ids] = verdict._replace(moved_to="" if branch == own[ids].into else branch)
+            searchable = {
+                ids: landings[ids] for ids in group if not remote or search.remote_tip(landings[ids].into)
+            }
+            for ids, (branch, finding) in search.in_own_branches(searchable).items():
+                if is_their_repository or finding.presence is not Presence.UNSEEN:
+                    verdict = _verdict(branch, searchable[ids], finding, (branch, finding))
+                    verdicts[ids] = verdict._replace(
+                        moved_to="" if branch == searchable[ids].into else branch
+                    )
     return verdicts
 
 
 def _applied(landings: Landings) -> dict[TaskIds, Verdict]:
     """Return the work that went into the user's files. Git has no record of what they did with it."""
-    return {ids: Verdict(each.landed) for ids, each in landings.items() if each and each.is_uncommitted}
+    return {
+        ids: Verdict(outcome.landed)
+        for ids, outcome in landings.items()
+        if outcome and outcome.is_uncommitted
+    }
 
 
 def _verdict(
-    branch: str, landed: Landed | None, found: Finding, origin: tuple[str, Finding] | None
+    branch: str, landed: Landed | None, finding: Finding, origin: tuple[str, Finding] | None
 ) -> Verdict:
-    """Describe what was `found` in `branch`. `origin` is the result for the branch in which it landed."""
-    if found.presence is Presence.PRESENT:
-        return Verdict(found.commit)
-    if found.commit:
-        return Verdict(None, f"was reverted by {found.commit[:COMMIT_CHARS]}")
+    """Describe what was `finding` in `branch`. `origin` is the result for the branch in which it landed."""
+    if finding.presence is Presence.PRESENT:
+        return Verdict(finding.commit)
+    if finding.commit:
+        return Verdict(None, f"was reverted by {finding.commit[:COMMIT_CHARS]}")
     if landed is None:
         return Verdict(
             None, "has no recorded outcome since retention, and no commit names it", is_unknown=True
         )
-    home, at_home = origin or (landed.into, found if landed.into == branch else Finding(Presence.UNCLEAR))
+    home, at_home = origin or (landed.into, finding if landed.into == branch else Finding(Presence.UNCLEAR))
     is_elsewhere = at_home.presence is Presence.PRESENT
-    past = f"landed in {home if is_elsewhere else landed.into} as {landed.landed[:COMMIT_CHARS]}"
+    landed_text = f"landed in {home if is_elsewhere else landed.into} as {landed.landed[:COMMIT_CHARS]}"
     if is_elsewhere:
-        may_be_edited = found.presence is Presence.UNCLEAR
-        return Verdict(None, f"{past}; merge that branch to get it", may_be_edited=may_be_edited)
-    if found.presence is Presence.UNSEEN:
-        return Verdict(None, f"{past}, which this clone does not have", is_unknown=bool(landed.pushed_to))
-    if found.presence is Presence.UNCLEAR:
-        return Verdict(None, f"{past}; {branch} may have an edited version", may_be_edited=True)
-    return Verdict(None, f"{past}, which {branch} does not contain", at_home.presence is Presence.ABSENT)
+        may_be_edited = finding.presence is Presence.UNCLEAR
+        return Verdict(None, f"{landed_text}; merge that branch to get it", may_be_edited=may_be_edited)
+    if finding.presence is Presence.UNSEEN:
+        return Verdict(
+            None, f"{landed_text}, which this clone does not have", is_unknown=bool(landed.pushed_to)
+        )
+    if finding.presence is Presence.UNCLEAR:
+        return Verdict(None, f"{landed_text}; {branch} may have an edited version", may_be_edited=True)
+    return Verdict(
+        None, f"{landed_text}, which {branch} does not contain", is_lost=at_home.presence is Presence.ABSENT
+    )
 
 
 class _Search:
@@ -152,7 +168,7 @@ class _Search:
     def at(self, tip: str, landings: Landings) -> dict[TaskIds, Finding]:
         """Look for work in the history of a commit."""
         wanted = tuple(Wanted(landed.landed if landed else "", ids) for ids, landed in landings.items())
-        return {each.task_ids: found for each, found in _find(self.git, tip, wanted).items()}
+        return {sought.task_ids: finding for sought, finding in _find(self.git, tip, wanted).items()}
 
     def in_branch(self, branch: str, landings: Landings) -> dict[TaskIds, Finding]:
         """Look for pushed work in the remote's branch, and for other work in the local one, if any."""
@@ -170,16 +186,18 @@ class _Search:
         results: dict[TaskIds, tuple[str, Finding]] = {}
         groups = group_by(landings, lambda ids: landings[ids].into)
         for name, group in list(groups.items())[-_BRANCHES_MAX:]:
-            own = {ids: landings[ids] for ids in group}
-            results |= {ids: (name, found) for ids, found in self.in_branch(name, own).items()}
-            rest = {ids: own[ids] for ids in group if ids not in results or not results[ids][1].commit}
-            for rename in reflog.renames_of(self.git, name)[-1:] if rest else ():
-                for ids, found in self.in_branch(rename.branch, rest).items():
-                    if found.commit or ids not in results:
-                        results[ids] = rename.branch, found
+            of_branch = {ids: landings[ids] for ids in group}
+            results |= {ids: (name, finding) for ids, finding in self.in_branch(name, of_branch).items()}
+            unfound = {
+                ids: of_branch[ids] for ids in group if ids not in results or not results[ids][1].commit
+            }
+            for rename in reflog.renames_of(self.git, name)[-1:] if unfound else ():
+                for ids, finding in self.in_branch(rename.branch, unfound).items():
+                    if finding.commit or ids not in results:
+                        results[ids] = rename.branch, finding
             if group[0] not in results:  # the branch was deleted, usually after a merge
                 tip, current = self.git.head()
-                results |= {ids: (current, found) for ids, found in self.at(tip, own).items()}
+                results |= {ids: (current, finding) for ids, finding in self.at(tip, of_branch).items()}
         return results
 
     def _remote_tip(self, branch: str) -> str | None:
@@ -191,5 +209,6 @@ class _Search:
         return self._refs[max(refs, key=self._updated_at)] if refs else None
 
     def _updated_at(self, ref: str) -> int:
+        """Return the time of a ref's last reflog entry, which git prints as `REF@{SECONDS}`."""
         entry = self.git.run("log", "--walk-reflogs", "-1", "--date=unix", "--format=%gd", ref, "--")
         return int(entry.rpartition(b"{")[2].rstrip(b"}\n") or 0)

@@ -1,5 +1,8 @@
 """Find landed commits in a branch that the user may have rewritten since.
 
+A *landed* commit is one that the merge queue has added. A rebase or a squash changes its id, so it is also
+recognized by its message and by its changed lines. In this module, a commit's `name` is its id.
+
 A search needs at most four git processes, however many commits it looks for.
 
 Why: docs/decisions/coding-agents.md#landed-is-checked-against-git
@@ -67,8 +70,8 @@ def find(git: Reader, tip: str, wanted: Collection[Wanted]) -> dict[Wanted, Find
     """Look for each of `wanted` in the history of the commit `tip`."""
     if not wanted:
         return {}
-    search = _Search(git, tip, {each.commit for each in wanted})
-    return {each: search.finding(each) for each in wanted}
+    search = _Search(git, tip, {sought.commit for sought in wanted})
+    return {sought: search.finding(sought) for sought in wanted}
 
 
 class _Search:
@@ -77,10 +80,11 @@ class _Search:
     def __init__(self, git: Reader, tip: str, commits: set[str]) -> None:
         self._git = git
         self._landed = _log(git, filter(OBJECT_ID.fullmatch, commits), "--no-walk")
+        # The commits that lead to the landed ones, but are not in the branch.
         self._outside = _log(git, [*self._landed, f"^{tip}"])
         limits = []
         if commits == self._landed.keys():  # older commits cannot replace or revert them
-            oldest = min(each.committed_at for each in self._landed.values())
+            oldest = min(landed.committed_at for landed in self._landed.values())
             limits.append(f"--max-age={max(oldest - DAY_SECONDS, 0)}")
         self._history = _log(git, [tip], *limits)
         # A commit's position in the history, newest first, or the position at which it branches off.
@@ -102,14 +106,14 @@ class _Search:
     def finding(self, wanted: Wanted) -> Finding:
         if wanted.commit not in self._landed:
             named = self._first_named(reversed(wanted.task_ids))
-            found = Finding(Presence.PRESENT if named else Presence.UNSEEN, named)
+            finding = Finding(Presence.PRESENT if named else Presence.UNSEEN, named)
         elif wanted.commit in self._compared:
-            found = self._compared[wanted.commit]
+            finding = self._compared[wanted.commit]
         else:
-            found = Finding(Presence.PRESENT, self._successor(wanted.commit))
-        if found.commit and (revert := self._revert_of(found.commit) or self._revert_of(wanted.commit)):
+            finding = Finding(Presence.PRESENT, self._successor(wanted.commit))
+        if finding.commit and (revert := self._revert_of(finding.commit) or self._revert_of(wanted.commit)):
             return Finding(Presence.REVERTED, revert)
-        return found
+        return finding
 
     def _successor(self, name: str) -> str | None:
         """Return a landed commit if the branch has it, or else the commit that has taken over its message."""
@@ -119,15 +123,15 @@ class _Search:
         keys = [commit.identity, *_SOURCE.findall(commit.message)[-1:]]
         for merged in commit.parents[1:]:  # a rebase drops a merge, and copies the agent's commits
             keys.append(self._outside[merged].identity if merged in self._outside else merged)
-        found = self._first_named(keys)
-        return None if found and self._ages[found] >= self._ages[name] else found
+        copy = self._first_named(keys)
+        return None if copy and self._ages[copy] >= self._ages[name] else copy
 
     def _first_named(self, keys: Iterable[str]) -> str | None:
         return next((self._named[key] for key in keys if key in self._named), None)
 
     def _revert_of(self, name: str) -> str | None:
         prefixes = (name[: length + 1] for length in range(len(name)))
-        return next((self._reverts[each] for each in prefixes if each in self._reverts), None)
+        return next((self._reverts[prefix] for prefix in prefixes if prefix in self._reverts), None)
 
     def _compare(self, lost: list[str]) -> dict[str, Finding]:
         """Look for the changed lines of the `lost` commits, newest first, in the branch's later commits."""
@@ -153,12 +157,12 @@ class _Search:
         findings: dict[str, Finding] = {}
         for name in lost:
             lines = changes[name]
-            found = {line: age for line in lines for age in changed_at[line] if age < ages[name]}
-            is_covered = all(line in found or line in undone_by for line in lines)
+            matched_ages = {line: age for line in lines for age in changed_at[line] if age < ages[name]}
+            is_covered = all(line in matched_ages or line in undone_by for line in lines)
             overwritten = (findings.get(undone_by[line]) for line in lines if is_covered)
-            if is_covered and found:
-                findings[name] = Finding(Presence.PRESENT, names[min(found.values())])
-            elif found or len(others) > len(candidates):
+            if is_covered and matched_ages:
+                findings[name] = Finding(Presence.PRESENT, names[min(matched_ages.values())])
+            elif matched_ages or len(others) > len(candidates):
                 findings[name] = Finding(Presence.UNCLEAR)
             else:
                 default = Finding(Presence.UNCLEAR if is_covered else Presence.ABSENT)

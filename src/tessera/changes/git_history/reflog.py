@@ -28,15 +28,15 @@ def renames_of(git: Reader, name: str) -> list[Rename]:
     if not git.may_have_logged(f"renamed {HEADS}{name} to "):
         return []
     log = ("log", "-z", "--walk-reflogs", "--date=unix", "--format=%gD %gs", "--grep-reflog=^Branch: ")
-    found = []
+    renames = []
     copies = set()
     for entry in filter(None, map(_ENTRY.match, git.fields(*log, "--branches", "--"))):  # newest first
         branch, at, action, source = entry.groups()
         if action == "copied":  # the older entries are those of another branch
             copies.add(branch)
         elif source == name and branch not in copies:
-            found.append(Rename(int(at), branch))
-    return sorted(found)
+            renames.append(Rename(int(at), branch))
+    return sorted(renames)
 
 
 def last_rename_time(git: Reader, name: str) -> int:

@@ -1,4 +1,8 @@
-"""Parse git's diff into files and numbered lines, and compress it for storage with a task."""
+"""Parse git's diff into files and numbered lines, and compress it for storage with a task.
+
+`parse` turns git's output into a `Diff`. `pack` compresses that into text of a limited size, dropping the
+largest files' changes if it must, and `unpack` restores it.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,7 @@ GIT_OPTIONS: Final = (
 UNPACKED_BYTES_MAX: Final = 1 << 20
 _HUNK: Final = re.compile(r"@@ -(\d+)(?:,\d+)? \+(\d+)")
 _SECTION: Final = re.compile(rb"(?:\A|(?<=\n))diff --git [^\n]*\n")
-_NO_MODE: Final = "000000"
+_NO_MODE: Final = "000000"  # git's mode for the missing side of an added or deleted file
 _PLAIN_MODE: Final = "100644"
 _MODES: Final = {
     _PLAIN_MODE: "file",
@@ -47,7 +51,9 @@ class Line(NamedTuple):
 
         This is the number in the new file. For a removed line, it is the number in the old file, negated.
         """
-        return self.new or (self.old and -self.old)
+        if self.new:
+            return self.new
+        return None if self.old is None else -self.old
 
     @property
     def sign(self) -> str:
@@ -100,8 +106,10 @@ class File(Struct, frozen=True, omit_defaults=True):
             in_old = kind in ("context", "removed")
             in_new = kind in ("context", "added")
             yield Line(kind, text[1:], old if in_old else None, new if in_new else None)
-            old = old + in_old
-            new = new + in_new
+            if in_old:
+                old += 1
+            if in_new:
+                new += 1
 
 
 class Diff(Struct, frozen=True):
@@ -142,12 +150,13 @@ class Diff(Struct, frozen=True):
         room = chars
         for file in self.files:
             room = room - len(file.path) - len(file.old_path or "")
-            if room < chars // 4:
+            if room < chars // 4:  # the names may use up to three quarters of the space
                 break
             files.append(file)
         room = chars - sum(len(file.path) for file in files)
         for index in sorted(range(len(files)), key=lambda index: len(files[index].patch)):
-            if files[index].patch and (room := room - len(files[index].patch)) < 0:
+            room -= len(files[index].patch)
+            if files[index].patch and room < 0:
                 files[index] = replace(files[index], patch="", is_omitted=True)
         return replace(self, files=tuple(files))
 
@@ -163,9 +172,12 @@ def parse(output: bytes) -> Diff:
     files = []
     for entry in fields:
         old_mode, new_mode, _, _, status = entry.decode().removeprefix(":").split()
+        # The entry's path is the next field. A rename ("R") has two fields: the old path, then the new one.
         old_path = _text(next(fields)) if status.startswith("R") else None
-        own = [next(sections) for _ in range(2 if status == "T" else 1)]  # a new type is deleted and added
-        files.append(_file(File(_text(next(fields)), old_path, old_mode, new_mode), own))
+        # A change of the file's type ("T") has two sections in the patch: a deletion and an addition.
+        file_sections = [next(sections) for _ in range(2 if status == "T" else 1)]
+        path = _text(next(fields))
+        files.append(_with_hunks(File(path, old_path, old_mode, new_mode), file_sections))
     return Diff(tuple(files), len(files), sum(f.added for f in files), sum(f.removed for f in files))
 
 
@@ -177,19 +189,22 @@ def pack(diff: Diff, chars_max: int) -> str:
         packed = base64.b85encode(zlib.compress(encoded)).decode()
         if len(packed) <= chars_max:
             return packed
+        # Shrink by at least a tenth, and by more if the result was far too large.
         room = int(min(room, len(encoded)) * min(0.9, (chars_max / len(packed)) ** 0.5))
 
 
 def unpack(packed: str) -> Diff:
     """Decompress a diff that `pack` compressed. Raise `ValueError` if `packed` is invalid."""
     try:
+        # The size limit guards against a decompression bomb. It leaves room for JSON's overhead.
         encoded = zlib.decompressobj().decompress(base64.b85decode(packed), 16 * UNPACKED_BYTES_MAX)
         return msgspec.json.decode(encoded, type=Diff)
     except (zlib.error, msgspec.DecodeError) as error:
         raise ValueError(str(error)) from error
 
 
-def _file(file: File, sections: Sequence[bytes]) -> File:
+def _with_hunks(file: File, sections: Sequence[bytes]) -> File:
+    """Return `file` with the hunks and line counts from its sections of the patch."""
     hunks = ""
     is_binary = False
     for section in sections:

@@ -75,6 +75,7 @@ def highlighted(file: File, *, syntax: bool = True) -> Iterator[tuple[Line, list
 
 
 def _spans(text: str, changed: set[int], classes: dict[int, str]) -> list[Span]:
+    """Split a line where its style changes. `changed` and `classes` refer to characters by position."""
     styles = groupby(enumerate(text), lambda at: (at[0] in changed, classes.get(at[0], "")))
     return [Span("".join(char for _, char in part), *style) for style, part in styles]
 
@@ -90,15 +91,17 @@ def _changed_words(block: Sequence[Line]) -> dict[Line, set[int]]:
     for old in (line for line in lines if line.kind == "removed"):
         scorer = Indel.normalized_similarity
         if match := process.extractOne(old.text, added, scorer=scorer, score_cutoff=SIMILARITY_MIN):
+            _, _, new = match  # the text, the score and the key
             before = _WORD.findall(old.text)
-            after = _WORD.findall(added.pop(match[2]))
+            after = _WORD.findall(added.pop(new))
             edits = Indel.editops(before, after)
             changed[old] = _positions(before, {edit.src_pos for edit in edits if edit.tag == "delete"})
-            changed[match[2]] = _positions(after, {edit.dest_pos for edit in edits if edit.tag == "insert"})
+            changed[new] = _positions(after, {edit.dest_pos for edit in edits if edit.tag == "insert"})
     return changed
 
 
 def _positions(words: Sequence[str], indexes: set[int]) -> set[int]:
+    """Return the positions of the characters of the words that have the given indexes."""
     starts = list(accumulate(map(len, words), initial=0))
     return {position for index in indexes for position in range(starts[index], starts[index + 1])}
 

@@ -1,4 +1,9 @@
-"""Data types for a code review: the commit under review, verdicts and line comments."""
+"""Data types for a code review: the commit under review, verdicts and line comments.
+
+A `Review` is stored in the checkpoint (saved state) of a *landing*: the task that checks and merges an
+agent's branch. A reviewer, who is an agent or a person, gives a `Verdict`. If it requests changes, the author
+gets another *round* of work.
+"""
 
 from __future__ import annotations
 
