@@ -1,4 +1,7 @@
-"""Issue, list, revoke and authenticate API keys, and approve issuing a key."""
+"""Issue, list, revoke and authenticate API keys, and approve issuing a key.
+
+A key's *grant* is its set of permissions (see `grants.py`), which is stored as an `ApprovalBody`.
+"""
 
 from __future__ import annotations
 
@@ -193,9 +196,9 @@ def _check_approval(tx: Transaction, token: str | None, grant: ApprovalBody) -> 
             "run `tessera key-approvals issue` on the store's machine"
         )
     sha256 = digest(token)
-    found: ApprovalRow | None = tx.one("approval_hashed", approval_sha256=sha256)
-    fresh = found is not None and found.key_id is None and tx.now < found.expires_at
-    if found is None or not fresh or found.grant_json != _grant_json(grant):
+    approval: ApprovalRow | None = tx.one("approval_hashed", approval_sha256=sha256)
+    is_usable = approval is not None and approval.key_id is None and tx.now < approval.expires_at
+    if approval is None or not is_usable or approval.grant_json != _grant_json(grant):
         raise ScopeDenied(
             "the approval token is unknown, already used, expired, or for a key with other permissions: "
             "get a new one with `tessera key-approvals issue`"

@@ -20,7 +20,7 @@ class Guarded:
     the caller, and may reject it.
 
     Attributes:
-        verb: The wrapped operation.
+        verb: The wrapped operation. The constructor's `many` is its batch version, if it has one.
         provisional: True if the operation may return before its writes reach the disk. Those writes
             can be lost in a crash, so nothing may rely on them until a later operation has committed.
         low_priority: True if other queued operations should run first.

@@ -35,11 +35,11 @@ def expiring_keys(
 
     An admin sees all such keys. Any other caller sees only its own.
     """
-    found = in_use(tx, runtime) if caller.admin and not request.own else []
-    own = _own(tx, caller)
-    if own and own not in found:
-        found.append(own)
-    return ExpiringKeys(sorted(found, key=lambda key: key.expires_at), caller.key_id)
+    expiring = in_use(tx, runtime) if caller.admin and not request.own else []
+    own_key = _callers_expiring_key(tx, caller)
+    if own_key and own_key not in expiring:
+        expiring.append(own_key)
+    return ExpiringKeys(sorted(expiring, key=lambda key: key.expires_at), caller.key_id)
 
 
 def in_use(tx: Transaction, runtime: Runtime) -> list[ExpiringKey]:
@@ -47,8 +47,8 @@ def in_use(tx: Transaction, runtime: Runtime) -> list[ExpiringKey]:
     rows: list[KeyUsage] = tx.all(
         "keys_expiring", after=tx.now - EXPIRED_US, until=tx.now + WARNING_US, now=tx.now, margin=_DAY_US // 2
     )
-    due = [key for key in rows if _is_due(key, tx.now)]
-    needed = {key.key_id for key in due if key.has_lease or key.used_at > _counts_from(key, tx.now)}
+    due = [key for key in rows if _is_in_warning_period(key, tx.now)]
+    needed = {key.key_id for key in due if key.has_lease or key.used_at > _use_counts_from(key, tx.now)}
     if others := [key for key in due if key.key_id not in needed and not _is_short_lived(key)]:
         needed |= _in_event_log(tx, others)
     return [_to_model(key, tx.now) for key in due if key.key_id in needed]
@@ -56,8 +56,8 @@ def in_use(tx: Transaction, runtime: Runtime) -> list[ExpiringKey]:
 
 def warning_for(tx: Transaction, caller: Caller) -> str | None:
     """Return a warning if the caller's own key expires soon."""
-    own = _own(tx, caller)
-    return None if own is None else own.warning
+    own_key = _callers_expiring_key(tx, caller)
+    return None if own_key is None else own_key.warning
 
 
 def describe(key_id: str, name: str | None, expires_at: int, now: int) -> str:
@@ -68,12 +68,12 @@ def describe(key_id: str, name: str | None, expires_at: int, now: int) -> str:
     return f"{key} {when}"
 
 
-def _own(tx: Transaction, caller: Caller) -> ExpiringKey | None:
+def _callers_expiring_key(tx: Transaction, caller: Caller) -> ExpiringKey | None:
     key: KeyLifetime | None = tx.one("key_lifetime", key_id=caller.key_id) if caller.key_id else None
-    return _to_model(key, tx.now) if key and _is_due(key, tx.now) else None
+    return _to_model(key, tx.now) if key and _is_in_warning_period(key, tx.now) else None
 
 
-def _is_due(key: KeyLifetime, now: int) -> bool:
+def _is_in_warning_period(key: KeyLifetime, now: int) -> bool:
     return key.expires_at - now <= min(WARNING_US, (key.expires_at - key.created_at) // 3)
 
 
@@ -81,7 +81,7 @@ def _is_short_lived(key: KeyLifetime) -> bool:
     return key.expires_at - key.created_at <= _DAY_US
 
 
-def _counts_from(key: KeyUsage, now: int) -> int:
+def _use_counts_from(key: KeyUsage, now: int) -> int:
     """Return the time after which a use shows that a key is still needed."""
     if key.replaced_at or _is_short_lived(key):
         return max(key.replaced_at, now - ACTIVE_US)
@@ -95,8 +95,10 @@ def _in_event_log(tx: Transaction, keys: list[KeyUsage]) -> set[str]:
     """
     unread = tx.one("event_before_latest", count=EVENTS_READ_MAX)
     unread_until = 0 if unread is None else unread.value
-    needed = {key.key_id for key in keys if not key.replaced_at and unread_until > _counts_from(key, tx.now)}
-    if remaining := {key.key_id: _counts_from(key, tx.now) for key in keys if key.key_id not in needed}:
+    needed = {
+        key.key_id for key in keys if not key.replaced_at and unread_until > _use_counts_from(key, tx.now)
+    }
+    if remaining := {key.key_id: _use_counts_from(key, tx.now) for key in keys if key.key_id not in needed}:
         uses = tx.all("last_events_of_keys", key_ids=json_text(list(remaining)), count=EVENTS_READ_MAX)
         needed |= {use.key_id for use in uses if use.at > remaining[use.key_id]}
     return needed

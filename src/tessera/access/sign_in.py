@@ -4,6 +4,8 @@ A link contains a random token. On a user's first sign-in, an API key is registe
 that their actions are attributed and their access can be revoked. That key works only through browser
 sessions, never as a bearer token.
 
+A link is stored in the table of key approvals, which are single-use too, with its recipient as `grant_json`.
+
 Sessions are stored, so that all processes of a store share them. Only hashes of tokens and of sessions'
 secrets are stored.
 
@@ -121,11 +123,11 @@ def redeem_link(tx: Transaction, runtime: Runtime, attempt: Redemption) -> Calle
     Raises `Unauthorized` if the token is unknown, expired, already used or meant for another user.
     """
     stored_as = LINK_PREFIX + api_keys.digest(attempt.token)
-    found: ApprovalRow | None = tx.one("approval_hashed", approval_sha256=stored_as)
-    if found is None or found.key_id is not None or found.expires_at <= tx.now:
+    stored_link: ApprovalRow | None = tx.one("approval_hashed", approval_sha256=stored_as)
+    if stored_link is None or stored_link.key_id is not None or stored_link.expires_at <= tx.now:
         raise Unauthorized("This link has expired or was already used. Run `tessera sign-in` for a new one.")
-    recipient = msgspec.json.decode(found.grant_json, type=Recipient)
-    if recipient.uid is not None and not attempt.uids <= {recipient.uid, 0}:
+    recipient = msgspec.json.decode(stored_link.grant_json, type=Recipient)
+    if recipient.uid is not None and not attempt.uids <= {recipient.uid, 0}:  # 0 is root
         raise Unauthorized(
             "This link was created by another user of this machine, and only that user can open it. "
             "For a link that anyone can open, run `tessera sign-in --any-user`."
@@ -186,7 +188,7 @@ def find_sessions(tx: Transaction, runtime: Runtime, cookie_hashes: list[str]) -
 def end_sessions(tx: Transaction, runtime: Runtime, cookie_hashes: list[str]) -> None:
     """Delete the sessions of these cookies, if they exist."""
     if cookie_hashes:
-        tx.save_any("delete_ui_session", [SessionHash(each) for each in cookie_hashes])
+        tx.save_any("delete_ui_session", [SessionHash(cookie_hash) for cookie_hash in cookie_hashes])
 
 
 def end_all_sessions(tx: Transaction) -> None:

@@ -1,4 +1,8 @@
-"""Read-only queries for the web UI's pages of the store. They are not part of the public API."""
+"""Read-only queries for the web UI's pages of the store. They are not part of the public API.
+
+The store holds versioned JSON *records*, versioned files (*objects*) in buckets, *blobs* that are addressed
+by their hash, and *feeds*, which are append-only lists of JSON documents.
+"""
 
 from __future__ import annotations
 
@@ -80,6 +84,6 @@ def files_named_in(tx: Transaction, runtime: Runtime, caller: Caller, document: 
     names = list(dict.fromkeys(filter(None, parts)))[:NAMES_SEARCHED_MAX]
     if not names:
         return []
-    found: list[NamedFileRow] = tx.all("files_named", names=json_text(names), buckets=BUCKETS_SEARCHED_MAX)
-    located = {file.key for file in found if file.bucket in names}
-    return [file for file in found if file.bucket in names or file.key not in located]
+    files: list[NamedFileRow] = tx.all("files_named", names=json_text(names), buckets=BUCKETS_SEARCHED_MAX)
+    located = {file.key for file in files if file.bucket in names}
+    return [file for file in files if file.bucket in names or file.key not in located]

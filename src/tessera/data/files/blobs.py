@@ -95,17 +95,17 @@ def add_chunk(tx: Transaction, runtime: Runtime, request: Chunk) -> str:
     Raises `Unavailable` if the earlier chunks have expired and been deleted.
     """
     assert 0 < len(request.bytes) <= CHUNK_BYTES_MAX, "the chunk is empty or too large"
-    known: UploadRow | None = None
+    started: UploadRow | None = None
     if request.upload is not None:
-        known = tx.one("upload_named", upload=request.upload)
-        if known is None or known.chunks != request.number:
+        started = tx.one("upload_named", upload=request.upload)
+        if started is None or started.chunks != request.number:
             raise _upload_expired()
-    upload = runtime.new_id("u_") if known is None else known.upload
+    upload = runtime.new_id("u_") if started is None else started.upload
     size = len(request.bytes)
     expires_at = tx.now + UPLOAD_SECONDS * SECOND_US
     runtime.crash_point("stage_chunk.read")
 
-    if known is None:
+    if started is None:
         tx.write("begin_upload", upload=upload, chunks=1, size=size, expires_at=expires_at)
     else:
         tx.write("extend_upload", upload=upload, chunk=request.number, size=size, expires_at=expires_at)
@@ -127,9 +127,9 @@ def publish_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: Sta
 
 def discard_upload(tx: Transaction, runtime: Runtime, caller: Caller, upload: str) -> None:
     """Mark a failed upload as expired, so that the background cleanup deletes its chunks."""
-    known: UploadRow | None = tx.one("upload_named", upload=upload)
+    row: UploadRow | None = tx.one("upload_named", upload=upload)
     runtime.crash_point("discard_upload.read")
-    if known is not None:
+    if row is not None:
         tx.write("expire_upload", upload=upload, now=tx.now)
         runtime.crash_point("discard_upload.written")
 
@@ -201,7 +201,7 @@ def content_of(tx: Transaction, blob: BlobRow, range_header: str | None) -> Cont
 
 def intact(tx: Transaction, blob: BlobRow) -> bool:
     """Return True if a blob's content still matches its hash."""
-    return _intact(tx, blob, 0, 0, [])
+    return _intact(tx, blob, first=0, length=0, kept=[])
 
 
 def prepare(tx: Transaction, staged: Staged) -> Publication:

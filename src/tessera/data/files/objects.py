@@ -91,6 +91,7 @@ def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: S
     bucket = require_bucket(tx, put.bucket)
     head, number = check_version(tx, bucket, put.key, put.expected_version)
     publication = blobs.prepare(tx, staged)
+    # The start and the end of the content, for the search index.
     ends = index.ends_of_publication(tx, publication)
     version = ObjectRow(
         key=put.key,
@@ -155,7 +156,7 @@ def object_history(tx: Transaction, runtime: Runtime, caller: Caller, request: O
     """List an object's versions, oldest first."""
     require_store_scope(caller)
     bucket = require_bucket(tx, request.bucket)
-    require_version(tx, bucket, request.key, None)
+    require_version(tx, bucket, request.key, version=None)
     rows: list[ObjectRow] = tx.all(
         "object_versions", bucket=bucket.bucket, key=request.key, after=request.after, limit=request.limit + 1
     )

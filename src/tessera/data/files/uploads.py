@@ -4,6 +4,10 @@ Content is first staged: stored in hidden chunks, one per transaction. One short
 it, which makes it visible to readers. If the caller provides the hash and the store already has an intact
 copy, nothing is staged.
 
+These operations are generators. Each yields steps, and the caller runs them and sends back their results: a
+`ReadStep` or `VerbStep` is a transaction that reads or writes, `TakeBytes` gets the next piece of the request
+body, and `Work` is a computation.
+
 See docs/decisions/files-and-search.md#uploads-are-staged-in-chunks.
 """
 

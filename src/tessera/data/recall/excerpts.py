@@ -30,7 +30,8 @@ _PLACES_MAX: Final = 2_000
 def redacted_value(document: str) -> Any:
     """Decode JSON without its secrets. If it is invalid, return its redacted text."""
     text = redact(document)
-    quoted = _STRING_OR_MARK.sub(lambda found: f'"{MARK}"' if found[0] == MARK else found[0], text)  # numbers
+    # A secret that was a number has become a bare `MARK`, which needs quotes to be valid JSON.
+    quoted = _STRING_OR_MARK.sub(lambda match: f'"{MARK}"' if match[0] == MARK else match[0], text)
     try:
         return msgspec.json.decode(quoted)
     except (msgspec.DecodeError, RecursionError):
@@ -99,5 +100,6 @@ def _span(content: bytes, place: int, reach: int, before: list[bytes], after: li
 
 
 def _as_stored(content: bytes, text: str) -> bytes:
+    """Encode a text as UTF-8 if `content` has it in that form, or else with JSON's escapes."""
     plain = text.encode()
     return plain if plain in content else json.dumps(text)[1:-1].encode()

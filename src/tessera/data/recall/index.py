@@ -1,7 +1,8 @@
 """Maintain the search index of records and objects.
 
-The index is updated in the same transaction as each write. Indexing never causes a write to fail: unreadable
-content is indexed by its key only.
+An indexed record or object (file) is a *noun*, and its *place* is its record store or bucket. The index is
+updated in the same transaction as each write. Indexing never causes a write to fail: unreadable content is
+indexed by its key only.
 
 Reflexes (saved procedures) and dead tasks also get a text by which they are matched, with one wording per
 line. A reflex starts with its normalized trigger, for exact matches. A dead task starts with its kind and its
@@ -53,8 +54,10 @@ from tessera.storage.port import Engine, Transaction
 # Ends the text of a complete entry. `catch_up` finds and rebuilds the entries that lack it.
 _COMPLETE: Final = "\n"
 _WORDS_BYTES_MAX: Final = 640 << 10  # normalizing can lengthen text, and PostgreSQL's vectors hold 1 MiB
+# The values of the `in_bucket` column.
 IN_STORE = 0
 IN_BUCKET = 1
+# The values of the `warns` column: a saved procedure, or a dead task (one that has failed for good).
 STEP = 0
 DEAD_END = 1
 BRIEF_BYTES_READ: Final = 32 << 10
@@ -225,7 +228,7 @@ def _wording(text: str) -> str:
 
 def wordings(text: str) -> set[str]:
     """Return the normalized queries that match a stored text exactly."""
-    return {folded(part) for each in text.split("\n") for part in (each, *each.split("\t"))}
+    return {folded(part) for text_line in text.split("\n") for part in (text_line, *text_line.split("\t"))}
 
 
 def without_input(dead_end: str) -> str:
@@ -272,11 +275,11 @@ def catch_up(tx: Transaction, runtime: Runtime) -> int:
 
 
 def _add_missing(tx: Transaction, position: str) -> list[Callable[[], None]]:
-    home, place, key = msgspec.json.decode(position, type=tuple[int, str, str])
-    batch = _batch(tx, "objects_left" if home == IN_BUCKET else "records_left", place=place, key=key)
+    in_bucket, place, key = msgspec.json.decode(position, type=tuple[int, str, str])
+    batch = _batch(tx, "objects_left" if in_bucket == IN_BUCKET else "records_left", place=place, key=key)
     if batch:
-        advance = partial(_save_progress, tx, home, batch[-1].place, batch[-1].key)
-    elif home == IN_STORE:
+        advance = partial(_save_progress, tx, in_bucket, batch[-1].place, batch[-1].key)
+    elif in_bucket == IN_STORE:
         advance = partial(_save_progress, tx, IN_BUCKET, "", "")
     else:
         advance = partial(tx.write, "end_catch_up")
@@ -291,8 +294,8 @@ def _complete(tx: Transaction) -> list[Callable[[], None]]:
 
 
 def _batch(tx: Transaction, statement: str, **position: str) -> list[UnindexedRow]:
-    found: list[UnindexedRow] = tx.all(statement, limit=NOUNS_PER_CATCH_UP, **position)
-    return found[: text_sizes.fitting((pending.size for pending in found), CATCH_UP_BYTES_MAX)]
+    rows: list[UnindexedRow] = tx.all(statement, limit=NOUNS_PER_CATCH_UP, **position)
+    return rows[: text_sizes.fitting((pending.size for pending in rows), CATCH_UP_BYTES_MAX)]
 
 
 def _prepare(tx: Transaction, pending: UnindexedRow) -> Callable[[], None]:
@@ -321,8 +324,8 @@ def _prepare_object(tx: Transaction, pending: UnindexedRow) -> Callable[[], None
     return partial(index_object, tx, pending.place, row, ends_of_blob(tx, row.sha256))
 
 
-def _save_progress(tx: Transaction, home: int, place: str, key: str) -> None:
-    tx.write("set_meta", name="catch_up", value=json_text([home, place, key]))
+def _save_progress(tx: Transaction, in_bucket: int, place: str, key: str) -> None:
+    tx.write("set_meta", name="catch_up", value=json_text([in_bucket, place, key]))
 
 
 def ends_of_publication(tx: Transaction, publication: Publication) -> bytes:

@@ -24,7 +24,7 @@ _INVISIBLE = re.compile(
     "[\x00-\x08\x0e-\x1f\x7f-\x9f\u200b\u200e\u200f\u202a-\u202e\u2060-\u2069\ufeff\ufffd]+"
 )
 _RULE = re.compile(r"^[\s|:*_=~`#>+-]*(?:```\w*|~~~\w*)?$")  # horizontal rules, table borders and code fences
-_MARK = re.compile(r"^\s*(?:#{1,6}\s+|>\s?|[-*+]\s+(?:\[[ xX]\]\s+)?|\d{1,3}[.)]\s+)+")
+_LINE_PREFIX = re.compile(r"^\s*(?:#{1,6}\s+|>\s?|[-*+]\s+(?:\[[ xX]\]\s+)?|\d{1,3}[.)]\s+)+")
 # Repetitions are bounded, because a long run of opening brackets would otherwise take quadratic time.
 _MARKUP = re.compile(
     r"`(?P<code>[^`\n]{1,300})`"
@@ -131,9 +131,9 @@ def _decoded(data: bytes, whole: bool, content_type: str) -> str:
 
 def _declared_charset(content_type: str) -> str | None:
     """Return the character set that a media type declares, or None if it is missing, unknown or UTF-8."""
-    found = _CHARSET.search(content_type)
+    match = _CHARSET.search(content_type)
     try:
-        name = None if found is None else codecs.lookup(found[1]).name
+        name = None if match is None else codecs.lookup(match[1]).name
     except LookupError:
         return None
     return name if name is not None and name.startswith(_CHARSETS) else None
@@ -176,10 +176,11 @@ def _of_markdown(text: str, key: str) -> ExtractedText:
     lines = []
     in_code = False
     for raw in (text[front.end() :] if front else text).splitlines():
-        in_code ^= bool(_FENCE.match(raw))
+        if _FENCE.match(raw):
+            in_code = not in_code
         if _RULE.match(raw):
             continue
-        cleaned = line(raw if in_code else _MARKUP.sub(visible, _MARK.sub("", raw)))
+        cleaned = line(raw if in_code else _MARKUP.sub(visible, _LINE_PREFIX.sub("", raw)))
         if not title and not in_code and _HEADING.match(raw):
             title = cleaned
             if len(title.encode()) <= TITLE_BYTES_MAX:
@@ -209,11 +210,11 @@ def _lines_of(value: Any, *, backwards: bool = False) -> Iterator[str]:
 def _leading(lines: Iterable[str], chars: int) -> list[str]:
     """Take lines until, when joined, they have more than `chars` characters."""
     taken = []
-    for each in lines:
-        taken.append(each)
-        if len(each) > chars:
+    for text_line in lines:
+        taken.append(text_line)
+        if len(text_line) > chars:
             break
-        chars -= len(each) + 1
+        chars -= len(text_line) + 1
     return taken
 
 

@@ -1,4 +1,9 @@
-"""The `match_reflex` operation, which finds the saved procedures and dead tasks that resemble a query."""
+"""The `match_reflex` operation, which finds the saved procedures and dead tasks that resemble a query.
+
+A saved procedure (a *reflex*) is a record with a `trigger` and a `step`. A task that has failed for good
+leaves a record too, a *tombstone*, which is returned as a warning (a *dead end*). Both share one index, whose
+`warns` column is `STEP` for the former and `DEAD_END` for the latter. `similarity.py` scores the candidates.
+"""
 
 from __future__ import annotations
 
@@ -98,6 +103,7 @@ def _best(
     tx: Transaction, read: Callable[[Transaction, str, float], T | None], scores: dict[str, float], limit: int
 ) -> list[T]:
     """Read the best matches, skipping those for which `read` returns None."""
+    # A score of 0 is no match.
     keys = sorted(filter(scores.get, scores), key=lambda key: (-scores[key], key))
     return list(islice(filter(None, (read(tx, key, scores[key]) for key in keys)), limit))
 

@@ -4,6 +4,9 @@ A database only proposes candidates, by its own approximate ranking. They are sc
 ranks them alike. `rank` orders texts by BM25. `similarity.py` scales the same matches by the size of both
 texts, so that a threshold can decide whether to show a text at all.
 
+A *noun* is an indexed record or file. A `Term` is a word or phrase of the query (see `terms.py`), which is
+*weighed* once its rarity is set. *Own* records are those that Tessera writes itself, such as on failed tasks.
+
 Why: docs/decisions/files-and-search.md#one-measure-of-relevance
 """
 
@@ -79,6 +82,8 @@ def propose_candidates(
 
 
 def _proposed(tx: Transaction, caller: Caller, request: SearchNouns, search: str) -> list[Candidate]:
+    """Run one search of the index. If Tessera's own records crowd the result, search for each sort apart."""
+
     def page(limit: int, own: int | None = None) -> list[Candidate]:
         return tx.all(
             "find_nouns",
@@ -166,9 +171,9 @@ class Text:
     """A text in which terms can be counted."""
 
     def __init__(self, text: str) -> None:
-        found = terms.of_text(text)
-        self.length = len(found)
-        self._spaced = f" {'  '.join(found)} "  # each word has spaces of its own, so matches never overlap
+        words = terms.of_text(text)
+        self.length = len(words)
+        self._spaced = f" {'  '.join(words)} "  # each word has spaces of its own, so matches never overlap
 
     @cached_property
     def keywords(self) -> Set[str]:
@@ -223,14 +228,14 @@ class Ranked(Struct, frozen=True):
 
 def weighed(terms: Sequence[Term], counts: Iterable[int], total: int) -> list[Term]:
     """Set the rarity of terms. `counts` says how many of `total` documents have each meaningful one."""
-    found = []
+    with_rarity = []
     for term, count in zip(meaningful(terms), counts, strict=True):
         rarity = math.log((max(total, 1) + 1) / (max(count, 1) + 0.5))
-        found.append(replace(term, rarity=rarity, documents=count))
-    least = _STOP_WORD_WEIGHT * min((term.rarity for term in found), default=0)
+        with_rarity.append(replace(term, rarity=rarity, documents=count))
+    least = _STOP_WORD_WEIGHT * min((term.rarity for term in with_rarity), default=0)
     stop_words = [replace(term, rarity=least) for term in terms if term.role is Role.STOP_WORD]
-    neighbours = pairwise(term for term in found if term.role is Role.WORD)
-    return [*found, *stop_words, *starmap(_pair, neighbours)]
+    neighbours = pairwise(term for term in with_rarity if term.role is Role.WORD)
+    return [*with_rarity, *stop_words, *starmap(_pair, neighbours)]
 
 
 def _pair(first: Term, second: Term) -> Term:
@@ -255,10 +260,10 @@ def rank(terms: Sequence[Term], documents: Sequence[Document]) -> list[Ranked]:
     usual_length = sum(lengths) / (len(lengths) or 1)
     matches = []
     for index, document in enumerate(documents):
-        found = {term: frequency for term in terms if (frequency := document.frequency(term))}
-        if meaningful(list(found)):
-            bm25 = _bm25(found, lengths[index] / usual_length)
-            matches.append(Ranked(index, bm25, _share(found, terms)))
+        frequencies = {term: frequency for term in terms if (frequency := document.frequency(term))}
+        if meaningful(list(frequencies)):
+            bm25 = _bm25(frequencies, lengths[index] / usual_length)
+            matches.append(Ranked(index, bm25, _share(frequencies, terms)))
     matches = sorted(_spelling_preferred(matches, terms, documents), key=lambda match: -match.score)
     partial_share = next((match.share for match in matches if match.share < 1), 0)
     scored = []
@@ -289,9 +294,10 @@ def _bm25(frequencies: dict[Term, float], relative_length: float) -> float:
     return sum(weight(term) * count / (count + damping) for term, count in frequencies.items())
 
 
-def _share(found: Iterable[Term], terms: Sequence[Term]) -> float:
+def _share(matched: Iterable[Term], terms: Sequence[Term]) -> float:
+    """Return how much of the query's weight is in the `matched` terms, from 0 to 1."""
     part, whole = (
-        sum(bounded_weight(term) for term in each if term.role is Role.WORD) for each in (found, terms)
+        sum(bounded_weight(term) for term in group if term.role is Role.WORD) for group in (matched, terms)
     )
     return part / whole if whole else 1
 

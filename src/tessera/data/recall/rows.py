@@ -1,4 +1,7 @@
-"""Database rows for the search index and for reflexes (saved procedures)."""
+"""Database rows for the search index and for reflexes (saved procedures).
+
+An indexed record or file is a *noun*. A *tombstone* is the record that describes a task that failed for good.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Operations that find stored JSON records and files (nouns) by their text, and read what was found."""
+"""Operations that find stored JSON records and files (nouns) by their text, and read what was found.
+
+A search returns previews (`NounScent`). A noun's *place* is its record store or bucket. Tessera's *own*
+records include a *tombstone* for each task that has failed for good, and rank below the user's documents.
+"""
 
 from __future__ import annotations
 
@@ -142,8 +146,8 @@ def _named_by_stop_word(
     names = {term.written for term in terms if term.role is Role.STOP_WORD}
     if not names:
         return []
-    found = _search(tx, caller, request, [replace(term, role=Role.WORD) for term in terms])
-    return [hit for hit in found if names & {folded(hit.title), folded(hit.ref.partition("/")[2])}]
+    hits = _search(tx, caller, request, [replace(term, role=Role.WORD) for term in terms])
+    return [hit for hit in hits if names & {folded(hit.title), folded(hit.ref.partition("/")[2])}]
 
 
 def _search(tx: Transaction, caller: Caller, request: SearchNouns, terms: Sequence[Term]) -> list[NounScent]:
@@ -153,11 +157,12 @@ def _search(tx: Transaction, caller: Caller, request: SearchNouns, terms: Sequen
     rows = relevance.find_candidates(tx, caller, request, terms)
     ranked = relevance.rank(terms, [Document(Text(f"{row.title} {row.key}"), Text(row.text)) for row in rows])
     if request.store is None:
-        ranked = _knowledge_first(rows, _one_per_cause(rows, ranked))
+        ranked = _user_documents_first(rows, _one_per_cause(rows, ranked))
     return [_result(tx, rows[hit.index], terms, hit.score) for hit in ranked[: request.limit]]
 
 
 def _one_per_cause(rows: Sequence[FoundNoun], ranked: Sequence[Ranked]) -> list[Ranked]:
+    """Keep only the best hit among the failed tasks whose errors have the same cause."""
     best: dict[str | int, Ranked] = {}
     for hit in ranked:
         best.setdefault(_cause(rows[hit.index]) or hit.index, hit)
@@ -170,15 +175,17 @@ def _cause(row: FoundNoun) -> str | None:
     return cause_of(error) if isinstance(error, str) else None
 
 
-def _knowledge_first(rows: Sequence[FoundNoun], ranked: Sequence[Ranked]) -> list[Ranked]:
+def _user_documents_first(rows: Sequence[FoundNoun], ranked: Sequence[Ranked]) -> list[Ranked]:
     """Rank Tessera's own records after the other documents with every word, or else after the best one."""
-    own = {index for index, row in enumerate(rows) if row.in_bucket == IN_STORE and is_own_store(row.place)}
-    knowledge = [hit for hit in ranked if hit.index not in own]
-    on_topic = [hit for hit in knowledge if hit.share >= _ON_TOPIC_SHARE]
+    own_indexes = {
+        index for index, row in enumerate(rows) if row.in_bucket == IN_STORE and is_own_store(row.place)
+    }
+    user_hits = [hit for hit in ranked if hit.index not in own_indexes]
+    on_topic = [hit for hit in user_hits if hit.share >= _ON_TOPIC_SHARE]
     preceding = [hit for hit in on_topic if hit.share == 1] or on_topic[:1]
     ceiling = min((hit.score for hit in preceding), default=1.0)
-    lowered = [replace(hit, score=min(hit.score, ceiling)) for hit in ranked if hit.index in own]
-    return sorted([*knowledge, *lowered], key=lambda hit: -hit.score)
+    lowered = [replace(hit, score=min(hit.score, ceiling)) for hit in ranked if hit.index in own_indexes]
+    return sorted([*user_hits, *lowered], key=lambda hit: -hit.score)
 
 
 def _result(tx: Transaction, row: FoundNoun, terms: Sequence[Term], score: float) -> NounScent:

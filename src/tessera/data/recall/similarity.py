@@ -113,10 +113,15 @@ class _Vector:
         return sum(map(self._squares.__getitem__, terms))
 
     def _best(self, text: Text, parts: Iterable[frozenset[Term]]) -> float:
-        found = self._terms_in(text)
-        return max((self._cosine(part, part & found, text) for part in parts), default=0) if found else 0
+        in_text = self._terms_in(text)
+        return max((self._cosine(part, part & in_text, text) for part in parts), default=0) if in_text else 0
 
     def _cosine(self, part: frozenset[Term], shared: frozenset[Term], text: Text) -> float:
+        """Return the cosine of `text` and a `part` of the query, which have the `shared` terms in common.
+
+        Return 0 if the match rests on one specific word only, unless either text contains the other, or that
+        word dominates the query's first line.
+        """
         product = self._total(shared)
         if product <= self._totals[part] * _COSINE_MIN**2:  # too little, however short the text is
             return 0
@@ -166,10 +171,12 @@ def _first_line(query: str) -> str:
 
 
 def _specific(terms: Iterable[Term]) -> list[Term]:
+    """Return the terms that are neither routine words nor single digits."""
     return [term for term in terms if _importance(term.written) == 1]
 
 
 def _size(keywords: Iterable[str]) -> float:
+    """Count words, of which routine words and single digits count only a little."""
     return sum(map(_importance, keywords))
 
 

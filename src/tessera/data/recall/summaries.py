@@ -1,4 +1,8 @@
-"""Build the summary of a search result around the sentence that matches best, without an LLM."""
+"""Build the summary of a search result around the sentence that matches best, without an LLM.
+
+The summary and the title must fit in a budget of tokens. The `terms` are the words and phrases of the query,
+with the weights that `relevance.py` has given them.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,7 @@ from tessera.data.recall.terms import Term, meaningful, normalized, sentences
 SCENT_TOKENS_MAX: Final = 150  # a search result's title and summary together
 SCENT_TOKEN_BYTES: Final = 4
 _BYTES_MAX: Final = SCENT_TOKENS_MAX * SCENT_TOKEN_BYTES
-_MARKS: Final = "[byte 16777216] … …"
+_MARKS: Final = "[byte 16777216] … …"  # the longest offset and the ellipses that a summary may get
 _MARKS_BYTES: Final = len(_MARKS.encode())
 _ROOM_STEP_BYTES: Final = 32
 _ROOM_BYTES_MIN: Final = 24  # a smaller passage may cut a word in two
@@ -93,6 +97,7 @@ def fitted(title: str, text: str) -> str:
     if _fits(title, text):
         return text
     ends = range(1, min(len(text), _BYTES_MAX))
+    # A binary search for the longest prefix that fits.
     return text[: bisect_right(ends, False, key=lambda end: not _fits(title, f"{text[:end]}…"))] + "…"
 
 

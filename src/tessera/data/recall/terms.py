@@ -246,14 +246,14 @@ def parse(query: str) -> list[Term]:
     language = _language_of_text(set(of_text(query)))
     if query.isupper() and " " in query:  # emphasis, rather than acronyms
         query = query.lower()
-    found = {term.forms: replace(term, stress=_FRAME_STRESS) for term in _of_text(query, language)}
+    by_forms = {term.forms: replace(term, stress=_FRAME_STRESS) for term in _of_text(query, language)}
     for line in without_frames(query).splitlines():
         in_line = _of_text(line, language)
         repeats = Counter(term.forms for term in in_line)
         for term in in_line:
-            if term.forms not in found or repeats[term.forms] > found[term.forms].stress:
-                found[term.forms] = replace(term, stress=repeats[term.forms])
-    terms = list(found.values())
+            if term.forms not in by_forms or repeats[term.forms] > by_forms[term.forms].stress:
+                by_forms[term.forms] = replace(term, stress=repeats[term.forms])
+    terms = list(by_forms.values())
     del terms[TERMS_MAX // 2 : -TERMS_MAX // 2]
     if not meaningful(terms):
         return [replace(term, role=Role.WORD) for term in terms]
@@ -297,7 +297,7 @@ def _of_chunk(chunk: str, language: str) -> Iterator[Term]:
     runs = [chunk] if chunk.isascii() else unseparated_run().split(chunk)
     for place, run in enumerate(runs):
         pieces = split(run)
-        if place % 2:
+        if place % 2:  # the split puts the runs without spaces at the odd positions
             for piece in pieces:
                 pairs = bigrams(piece)
                 yield from (Term(pair, (pair if len(pair) > 1 else f"{pair}*",)) for pair in pairs)

@@ -1,7 +1,8 @@
-"""Read and remove dead ends: the records (tombstones) that describe dead-lettered tasks.
+"""Read and remove *dead ends*, also called *tombstones*: the records of tasks that have failed for good.
 
-Other records are shared by all queues. A tombstone quotes its task's error, so it belongs to the task's
-queue. The queue is read from the tombstone, which can outlive the task.
+They are kept in the record store `TOMBSTONES`, under their task's id, so that searches can warn about similar
+work. Other records are shared by all queues. A dead end quotes its task's error, so only callers with access
+to the task's queue may read it. The queue is read from the record, which can outlive the task.
 
 A transaction reads before it writes, so each removal is a pair of functions, such as `find` and `remove`.
 
@@ -40,16 +41,16 @@ def is_hidden(tx: Transaction, caller: Caller, store: str, key: str) -> bool:
     """Return True if `store` holds the dead ends, and none in the caller's queues has this key."""
     if not is_filtered(caller, store):
         return False
-    found = _visible(tx, caller, prefix=key, after=None, limit=1)
-    return not found or found[0].key != key
+    visible = _visible(tx, caller, prefix=key, after=None, limit=1)
+    return not visible or visible[0].key != key
 
 
 def page(tx: Transaction, caller: Caller, request: ListRecords) -> tuple[list[RecordRow], bool]:
     """Return a page of the dead ends of the caller's queues, and whether more follow."""
-    found = _visible(tx, caller, request.prefix, request.after, request.limit + 1)
-    number = text_sizes.fitting((row.size for row in found[: request.limit]), PAGE_BYTES_MAX)
-    keys = json_text([row.key for row in found[:number]])
-    return tx.all("first_versions", store=TOMBSTONES, keys=keys), number < len(found)
+    visible = _visible(tx, caller, request.prefix, request.after, request.limit + 1)
+    count = text_sizes.fitting((row.size for row in visible[: request.limit]), PAGE_BYTES_MAX)
+    keys = json_text([row.key for row in visible[:count]])
+    return tx.all("first_versions", store=TOMBSTONES, keys=keys), count < len(visible)
 
 
 def _visible(

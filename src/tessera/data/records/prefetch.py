@@ -1,4 +1,7 @@
-"""Predict the queries of `put_record`, so that D1 receives them in one round trip."""
+"""Predict the queries of `put_record`, so that D1 receives them in one round trip.
+
+D1 is Cloudflare's remote database. `calls` is a batch of (caller, request) pairs for one operation.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,9 @@
 """Operations on records: versioned JSON documents that are updated by compare-and-set.
 
 All writes go through the `puts()` function, which handles one record or many.
+
+A record's *head* is its latest version number. A *dead end* is the record of a failed task, which only
+callers with access to that task's queue may read.
 """
 
 from __future__ import annotations
@@ -88,7 +91,7 @@ def get_record(tx: Transaction, runtime: Runtime, caller: Caller, request: Recor
 def record_history(tx: Transaction, runtime: Runtime, caller: Caller, request: RecordVersions) -> History:
     """List a record's versions, oldest first. A page may be shorter than `limit` if the values are large."""
     require_store_scope(caller)
-    _require_record(tx, caller, request.store, request.key, None)
+    _require_record(tx, caller, request.store, request.key, version=None)
     params = dict(store=request.store, key=request.key, after=request.after)
     page, more = _page(tx, "record_versions", "record_versions_sizes", request.limit, **params)
     return History(versions=[versions.to_model(row) for row in page], next=page[-1].version if more else None)
@@ -167,7 +170,7 @@ def _require_record(tx: Transaction, caller: Caller, store: str, key: str, versi
 
 
 def _page(
-    tx: Transaction, rows: str, sizes_statement: str, limit: int, **params: object
+    tx: Transaction, rows_statement: str, sizes_statement: str, limit: int, **params: object
 ) -> tuple[list[RecordRow], bool]:
     """Return one page of records, and whether more follow.
 
@@ -175,5 +178,5 @@ def _page(
     never loaded.
     """
     sizes = [row.value for row in tx.all(sizes_statement, limit=limit + 1, **params)]
-    number = text_sizes.fitting(sizes[:limit], PAGE_BYTES_MAX)
-    return tx.all(rows, limit=number, **params), number < len(sizes)
+    count = text_sizes.fitting(sizes[:limit], PAGE_BYTES_MAX)
+    return tx.all(rows_statement, limit=count, **params), count < len(sizes)

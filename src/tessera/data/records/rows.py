@@ -38,7 +38,7 @@ class ErasedVersion(Row, frozen=True):
 
 
 class DeadEndOwner(Row, frozen=True):
-    """The task that a dead end describes. `has_task` is 0 if the task was removed."""
+    """The task that a dead end (a failure's record) describes. `has_task` is 0 if it was removed."""
 
     task_id: str
     has_task: int
