@@ -26,7 +26,7 @@ from tessera.wake.protocol import DRY_RUN, parse
 from tessera.wake.storage.rows import MessageRow
 from tessera.wake.storage.store import Transaction
 
-REPLAY_CLIENT = "tamq-replay"
+REPLAY_CLIENT = "tamq-replay"  # the `client_id` of resent prompts
 PAGE = 200
 _AS_DRY_RUN: Final = {"dry_run": True, "require": [DRY_RUN]}
 
@@ -164,8 +164,8 @@ def replay(client: Client, lines: Iterable[bytes], *, dry_run: bool = False) -> 
     """
     originals: dict[str, str] = {}
     would_send: set[str] = set()
-    for number, written in enumerate(lines, 1):
-        line = strip_bom(written) if number == 1 else written
+    for number, raw_line in enumerate(lines, 1):
+        line = strip_bom(raw_line) if number == 1 else raw_line
         if not line.strip():
             continue
         try:

@@ -1,4 +1,4 @@
-"""Clients of the wake service.
+"""Clients of the wake service, which delivers prompts to endpoints: registered agent sessions.
 
 `Client` offers the whole protocol. It opens a new connection for each operation, so it survives service
 restarts. `CoordinationEngineAdapter` only sends wake-up prompts, for an external orchestrator.
@@ -157,8 +157,8 @@ class Client:
 
 def request_line(op: str, fields: dict[str, Any]) -> bytes:
     """Encode a request as a JSON line, omitting fields that are None."""
-    given = {name: value for name, value in fields.items() if value is not None}
-    return json.dumps({"op": op, "protocol": PROTOCOL, **given}, separators=(",", ":")).encode() + b"\n"
+    present = {name: value for name, value in fields.items() if value is not None}
+    return json.dumps({"op": op, "protocol": PROTOCOL, **present}, separators=(",", ":")).encode() + b"\n"
 
 
 def _parse_response(line: bytes) -> dict[str, Any]:
@@ -172,26 +172,26 @@ def _parse_response(line: bytes) -> dict[str, Any]:
 
 def endpoints_named(endpoints: list[dict[str, Any]], name: str) -> list[dict[str, Any]]:
     """Return the endpoint with this id or name, or else those that have it as an alias."""
-    exact = [each for each in endpoints if name in (each["endpoint_id"], each["name"])]
-    return exact or [each for each in endpoints if name in each.get("aliases", ())]
+    exact = [endpoint for endpoint in endpoints if name in (endpoint["endpoint_id"], endpoint["name"])]
+    return exact or [endpoint for endpoint in endpoints if name in endpoint.get("aliases", ())]
 
 
 def find_endpoint(client: Client, name: str) -> dict[str, Any] | None:
     """Return the live endpoint with this id, name or alias, or None. Raises `AmbiguousEndpoint`."""
-    found = endpoints_named(client.call("endpoints", live=True)["endpoints"], name)
-    if len(found) > 1:
-        choices = ", ".join(f"{each['endpoint_id']} ({each['name']})" for each in found)
+    matches = endpoints_named(client.call("endpoints", live=True)["endpoints"], name)
+    if len(matches) > 1:
+        choices = ", ".join(f"{endpoint['endpoint_id']} ({endpoint['name']})" for endpoint in matches)
         raise AmbiguousEndpoint(
-            f"{name} stands for a repository with {len(found)} agents; choose one with "
+            f"{name} stands for a repository with {len(matches)} agents; choose one with "
             f"`tessera wake alias {name} --endpoint ID`: {choices}"
         )
-    return found[0] if found else None
+    return matches[0] if matches else None
 
 
 def endpoint_id_of(client: Client, name: str | None) -> str | None:
     """Return the id of the live endpoint that `name` stands for. Any other value is returned unchanged."""
-    found = None if name is None else find_endpoint(client, name)
-    return name if found is None else found["endpoint_id"]
+    endpoint = None if name is None else find_endpoint(client, name)
+    return name if endpoint is None else endpoint["endpoint_id"]
 
 
 class WakeRequest(Struct, frozen=True):

@@ -106,8 +106,5 @@ def why(message: Mapping[str, Any]) -> str | None:
     """
     reason: str | None = message["deferred_reason"] or message["last_failure_reason"]
     is_undelivered = message["state"] in (states.PENDING, states.FAILED)
-    return (
-        reason
-        if is_undelivered or (message["state"] == states.AWAITING_ACK and reason == ACK_TIMEOUT)
-        else None
-    )
+    is_unacknowledged = message["state"] == states.AWAITING_ACK and reason == ACK_TIMEOUT
+    return reason if is_undelivered or is_unacknowledged else None

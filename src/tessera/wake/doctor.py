@@ -1,4 +1,9 @@
-"""The checks behind `tessera wake doctor`, each with advice on fixing a failure."""
+"""The checks behind `tessera wake doctor`, each with advice on fixing a failure.
+
+They show whether wakes (prompts for running agents) can be delivered. An endpoint is an agent session that is
+registered to receive them, a bridge is a process that sends them while a queue has tasks, and gita is the
+tool whose list of repositories provides their addresses.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +27,7 @@ from tessera.wake.paths import state_directory
 from tessera.wake.sessions import claude, codex
 from tessera.wake.sessions.live_sessions import homes_of
 
-DEAD_PANE_FIXED: Final = (3, 4)
+DEAD_PANE_FIXED: Final = (3, 4)  # The first tmux version that survives a paste into a dead pane.
 TAKEN_SECONDS_MAX: Final = 30  # An idle session should start on a wake within this time.
 
 
@@ -49,43 +54,47 @@ def examine(client: Client, runtime: Runtime, *, is_on_demand: bool = False) -> 
     Set `is_on_demand` if the agents start the service themselves, so that it need not be running.
     """
     problems = presence.current_problems(state_directory(), runtime.now_us() / 1e6)
-    bridges = (Finding("bridge", False, problem) for problem in problems)
+    bridges = (Finding("bridge", ok=False, detail=problem) for problem in problems)
     service = [*_store(), *_service(client, is_on_demand)]
     return [*service, *_sessions(client, runtime), *_codex(), *_registry(runtime), *bridges, _tmux()]
 
 
 def _store() -> Iterator[Finding]:
     if risk := disk_checks.file_system_risk(str(state_directory() / "wake.db")):
-        yield Finding("store", False, f"{risk}: set TESSERA_WAKE_STATE to a directory on a local disk")
+        yield Finding(
+            "store", ok=False, detail=f"{risk}: set TESSERA_WAKE_STATE to a directory on a local disk"
+        )
 
 
 def _service(client: Client, is_on_demand: bool) -> Iterator[Finding]:
     try:
         info = client.ping()
-        yield Finding("service", True, f"listening on {client.path}, process {info['pid']}")
+        yield Finding("service", ok=True, detail=f"listening on {client.path}, process {info['pid']}")
         local_path = str(gita.registry_path())
         service_path = info["gita"]["path"]
         if local_path != service_path:
             yield Finding(
                 "service",
-                False,
-                f"reads {service_path}, but this shell uses {local_path}: set TESSERA_WAKE_GITA_DIR",
+                ok=False,
+                detail=f"reads {service_path}, but this shell uses {local_path}: set TESSERA_WAKE_GITA_DIR",
             )
         endpoints = client.call("endpoints")["endpoints"]
         live = sum(endpoint["live"] for endpoint in endpoints)
         yield Finding(
-            "endpoints", live > 0, f"{live} live" if live else "none live: start an agent in a repository"
+            "endpoints",
+            ok=live > 0,
+            detail=f"{live} live" if live else "none live: start an agent in a repository",
         )
         for endpoint in endpoints:
             if endpoint["state"] == "stale":
                 why = delay_reasons.explained(endpoint["live_reason"])
-                yield Finding("endpoints", False, f"{endpoint['name']} is stale: {why}")
+                yield Finding("endpoints", ok=False, detail=f"{endpoint['name']} is stale: {why}")
     except WakeError as error:
         if is_on_demand and isinstance(error, NoService):
             detail = f"not running: a joined agent starts it, and its log is {on_demand.log_path()}"
-            yield Finding("service", True, detail, is_served=False)
+            yield Finding("service", ok=True, detail=detail, is_served=False)
         else:
-            yield Finding("service", False, error.detail)
+            yield Finding("service", ok=False, detail=error.detail)
 
 
 def _sessions(client: Client, runtime: Runtime) -> Iterator[Finding]:
@@ -106,9 +115,10 @@ def _session(client: Client, session: dict[str, Any], now_ms: int) -> Finding:
     version = session["version"]
     tested = PROGRAMS[program].tested_version if program in PROGRAMS else ""
     is_tested = version in ("", *tested.split(" and "))
-    label = f"{program} {version}{'' if is_tested else f' (tested with {tested})'} in {session['folder']}"
+    untested_note = "" if is_tested else f" (tested with {tested})"
+    label = f"{program} {version}{untested_note} in {session['folder']}"
     if session["trouble"] is not None:
-        return Finding("sessions", False, f"{label}: {delay_reasons.explained(session['trouble'])}")
+        return Finding("sessions", ok=False, detail=f"{label}: {delay_reasons.explained(session['trouble'])}")
     if session["endpoint_id"] is None:
         outside = session["repo"] is None
         why = (
@@ -116,18 +126,20 @@ def _session(client: Client, session: dict[str, Any], now_ms: int) -> Finding:
             if outside
             else "it has no endpoint"
         )
-        return Finding("sessions", True, f"{label} cannot receive wakes: {why}", is_served=False)
+        return Finding("sessions", ok=True, detail=f"{label} cannot receive wakes: {why}", is_served=False)
     for wake in client.call("history", endpoint_id=session["endpoint_id"], order="desc")["messages"]:
         if wake["state"] == states.ACKNOWLEDGED:
             break
         if program == claude.PROGRAM and claude.holds_wake(Path(session["home"]), session["session_id"]):
-            return Finding("sessions", False, f"{label} {claude.HOLDS_WAKE}")
+            return Finding("sessions", ok=False, detail=f"{label} {claude.HOLDS_WAKE}")
         if _is_ignored(wake, session["status"], now_ms):
             detail = f"{label} was sent {wake['message_id']} but has not started on it"
             return Finding(
-                "sessions", False, detail if is_tested else f"{detail}: its protocol may have changed"
+                "sessions",
+                ok=False,
+                detail=detail if is_tested else f"{detail}: its protocol may have changed",
             )
-    return Finding("sessions", True, f"{label} can receive wakes ({session['status']})")
+    return Finding("sessions", ok=True, detail=f"{label} can receive wakes ({session['status']})")
 
 
 def _is_ignored(wake: dict[str, Any], status: str, now_ms: int) -> bool:
@@ -143,7 +155,7 @@ def _codex() -> Iterator[Finding]:
     """
     for home in homes_of(codex.PROGRAM, codex, os.environ):
         if problem := codex.diagnose(home):
-            yield Finding("sessions", False, problem)
+            yield Finding("sessions", ok=False, detail=problem)
 
 
 def _registry(runtime: Runtime) -> Iterator[Finding]:
@@ -152,14 +164,16 @@ def _registry(runtime: Runtime) -> Iterator[Finding]:
     detail = (
         f"{count} repositories in {registry.path}" if count else f"{registry.path} is empty: gita add PATH"
     )
-    yield Finding("gita", count > 0 and not registry.stale, detail)
+    yield Finding("gita", ok=count > 0 and not registry.stale, detail=detail)
     for name in registry.duplicates():
-        yield Finding("gita", False, f"{name!r} is registered more than once: fix it with `gita rename`")
+        yield Finding(
+            "gita", ok=False, detail=f"{name!r} is registered more than once: fix it with `gita rename`"
+        )
 
 
 def _tmux() -> Finding:
     if shutil.which("tmux") is None:
-        return Finding("tmux", True, "not installed; `tessera wake run` does not need it")
+        return Finding("tmux", ok=True, detail="not installed; `tessera wake run` does not need it")
     output = subprocess.run(
         ["tmux", "-V"],  # noqa: S607
         capture_output=True,
@@ -170,4 +184,4 @@ def _tmux() -> Finding:
     version = re.search(r"(\d+)\.(\d+)", output)
     old = version is not None and (int(version[1]), int(version[2])) < DEAD_PANE_FIXED
     warning = ": this version crashes on a paste into a dead pane, which wakes avoid" if old else ""
-    return Finding("tmux", True, output + warning)
+    return Finding("tmux", ok=True, detail=output + warning)

@@ -35,7 +35,9 @@ from tessera.wake.sessions.session import Session
 from tessera.wake.storage.deliveries import Delivery
 from tessera.wake.storage.rows import EndpointRow, MessageRow
 
-INTERRUPTING: Final = json_text(INTERRUPT_METADATA)  # as it is stored
+INTERRUPTING: Final = json_text(
+    INTERRUPT_METADATA
+)  # the stored metadata of a prompt that may interrupt a turn
 READY_SECONDS = 3.0
 WRITE_SECONDS = WRITE_US / 1e6
 Send = Callable[[dict[str, Any]], Awaitable[None]]
@@ -94,8 +96,8 @@ async def owner_liveness(row: EndpointRow) -> Liveness:
     """
     if row.owner_pid is None:
         return ALIVE
-    same = await asyncio.to_thread(is_running, row.owner_pid, row.owner_start)
-    return ALIVE if same else Liveness(states.GONE, "owner_ended")
+    is_alive = await asyncio.to_thread(is_running, row.owner_pid, row.owner_start)
+    return ALIVE if is_alive else Liveness(states.GONE, "owner_ended")
 
 
 class SessionEndpoint:

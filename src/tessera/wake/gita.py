@@ -50,9 +50,8 @@ def registry_path(environ: Mapping[str, str] = os.environ) -> Path:
     if override := environ.get("TESSERA_WAKE_GITA_DIR"):
         return Path(override) / "repos.csv"
     home = environ.get("GITA_PROJECT_HOME") or environ.get("XDG_CONFIG_HOME")
-    return (
-        Path(home) if home else Path(environ.get("HOME", "~")).expanduser() / ".config"
-    ) / "gita/repos.csv"
+    config = Path(home) if home else Path(environ.get("HOME", "~")).expanduser() / ".config"
+    return config / "gita/repos.csv"
 
 
 class Registry:
@@ -62,7 +61,7 @@ class Registry:
         self.path = path
         self.stale = False
         self._runtime = runtime
-        self._seen: tuple[int, int, int] | None = None
+        self._file_signature: tuple[int, int, int] | None = None
         self._paths: dict[str, list[str]] = {}
 
     def count(self) -> int:
@@ -137,7 +136,7 @@ class Registry:
                 self.stale = False
                 return
             except FileNotFoundError:
-                self._seen = None
+                self._file_signature = None
                 self._paths = {}
                 self.stale = False
                 return
@@ -149,13 +148,13 @@ class Registry:
     def _read(self) -> None:
         with self.path.open("rb") as file:
             status = os.fstat(file.fileno())
-            seen = (status.st_mtime_ns, status.st_size, status.st_ino)
-            if seen == self._seen:
+            signature = (status.st_mtime_ns, status.st_size, status.st_ino)
+            if signature == self._file_signature:
                 return
             content = file.read(REGISTRY_BYTES_MAX + 1)
         age = self._runtime.now_us() / 1e6 - status.st_mtime
         self._paths = parse(content, young=abs(age) < REGISTRY_YOUNG_SECONDS)
-        self._seen = seen
+        self._file_signature = signature
 
 
 def _owners(directory: Path, registered: Iterable[Path]) -> Iterator[Path]:
@@ -175,7 +174,7 @@ def _owners(directory: Path, registered: Iterable[Path]) -> Iterator[Path]:
 
 
 def _has_separate_git_dir(checkout: Path, git_dir: Path) -> bool:
-    """Return True if a checkout's `.git` file names `git_dir`, which has no record of the checkout."""
+    """Return True if a checkout's `.git` file points to `git_dir`, as after `--separate-git-dir`."""
     layout = _layout_of_git_file(checkout)
     return layout is not None and layout.git_dir == git_dir
 

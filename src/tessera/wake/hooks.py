@@ -6,6 +6,8 @@ works even if the agent's sandbox blocks the service's socket, because hooks run
 Hooks must not disrupt the agent, so they are fast, print nothing and ignore failures.
 
 `with_hooks` and `without_hooks` edit the program's settings, and leave its other entries unchanged.
+
+`harness` is the name of the agent program, such as `claude` or `codex`.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ EVENTS: Final = {
 }  # fmt: skip
 HOOK_SECONDS: Final = 5
 CODEX_END_SECONDS: Final = 3  # Codex warns at every start if the SessionEnd timeout is longer.
-_MARKER: Final = "wake hook "
+_MARKER: Final = "wake hook "  # Part of the command, by which these hooks are recognized in the settings.
 
 
 def report_hook(
@@ -95,15 +97,19 @@ def _own_endpoint(
     if wrapper_id := environ.get(ENDPOINT_VARIABLE):
         return wrapper_id
     socket, _, rest = environ.get("TMUX", "").partition(",")
-    server = rest.split(",")[0]
+    server_pid = rest.split(",")[0]
     pane = environ.get("TMUX_PANE")
     session = f"{harness} {payload.get('session_id')}"
     for endpoint in client.call("endpoints")["endpoints"]:
         if endpoint["state"] not in ("live", "stale"):
             continue
         target = endpoint["target"]
-        here = (target.get("socket"), target.get("server_pid"), target.get("pane")) == (socket, server, pane)
-        if endpoint["name"] == session or (endpoint["kind"] == "tmux" and here):
+        is_this_pane = (target.get("socket"), target.get("server_pid"), target.get("pane")) == (
+            socket,
+            server_pid,
+            pane,
+        )
+        if endpoint["name"] == session or (endpoint["kind"] == "tmux" and is_this_pane):
             return endpoint["endpoint_id"]
     return None
 

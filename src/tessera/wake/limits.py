@@ -1,4 +1,8 @@
-"""Limits and timeouts of the wake service. Each name includes its unit."""
+"""Limits and timeouts of the wake service. Each name includes its unit.
+
+A wake is a prompt that the service delivers to a running agent, and an endpoint is an agent session that is
+registered to receive wakes. A sweep is the periodic check for deliveries that have timed out.
+"""
 
 from typing import Final
 
@@ -32,7 +36,7 @@ HEARTBEAT_SECONDS: Final = 15
 CHECK_US: Final = 15_000_000  # Interval between endpoint liveness checks.
 FRESH_US: Final = 2_000_000  # Maximum age of a liveness check that a send relies on.
 SWEEP_US: Final = 1_000_000
-FIRST_SWEEP_US: Final = 200_000  # After a delivery, whose acknowledgement permits the next wake.
+FIRST_SWEEP_US: Final = 200_000  # Delay of the sweep after a delivery, to notice its acknowledgement early.
 IDLE_SECONDS: Final = 5  # Interval between sweeps while no wake is open.
 JUMP_US: Final = 2_000_000  # Drift between the wall and monotonic clocks that counts as a jump.
 EXPIRED_PER_SWEEP_MAX: Final = 500
@@ -52,7 +56,7 @@ KEEPALIVE_SECONDS: Final = 15.0
 
 TMUX_SECONDS_MAX: Final = 3.0  # Per tmux command.
 QUIET_SECONDS: Final = 4  # Required idle time since the user's last keystroke.
-PROVE_US: Final = 1_500_000
+PROVE_US: Final = 1_500_000  # How long to wait for the screen to show the effect of a paste or an Enter.
 ENTER_PAUSES_US: Final = (300_000, 1_200_000, 2_000_000, 4_000_000)  # Delay before each Enter press.
 # Delay before the first Enter in a tmux pane, except for Claude Code and Codex, which need longer. With the
 # two screen checks that follow, Enter arrives about 150 ms after the text.
@@ -64,9 +68,10 @@ POLL_US: Final = int(POLL_SECONDS * 1_000_000)
 HOOK_SECONDS_MAX: Final = 10.0  # Timeout for an agent's delivery command.
 
 ACK_FILES_MAX: Final = 1_000  # Acknowledgement files collected per repository and sweep.
+# For reading the list of repositories that the `gita` tool keeps. See `gita.py`.
 REGISTRY_BYTES_MAX: Final = 4 << 20
 REGISTRY_TRIES_MAX: Final = 3
 REGISTRY_SECONDS: Final = 0.05  # Delay between read attempts.
-REGISTRY_YOUNG_SECONDS: Final = 1.0
+REGISTRY_YOUNG_SECONDS: Final = 1.0  # A file that changed this recently may still be incomplete.
 TRANSCRIPT_BYTES_MAX: Final = 1 << 20  # Read from the end of a session's transcript.
 SOCKET_SECONDS_MAX: Final = 3.0  # Per write to a session's socket.

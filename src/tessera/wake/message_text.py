@@ -9,8 +9,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
-_PICTURES: Final = {code: chr(0x2400 + code) for code in range(0x20)} | {0x7F: "\u2421"}
-_LINES: Final = re.compile("\r\n|\r|\u0085|\u2028|\u2029|\x0b|\x0c")
+_CONTROL_PICTURES: Final = {code: chr(0x2400 + code) for code in range(0x20)} | {0x7F: "\u2421"}
+_LINE_BREAKS: Final = re.compile("\r\n|\r|\u0085|\u2028|\u2029|\x0b|\x0c")
+# C1 controls, surrogates, and bidirectional and other invisible characters.
 _HIDDEN: Final = frozenset(
     [*range(0x80, 0xA0), *range(0x202A, 0x202F), *range(0x2066, 0x206A), 0x200E, 0x200F, 0x061C, 0x200B,
      0xFEFF, 0x00AD, 0x180E, *range(0x2060, 0x2066), *range(0x206A, 0x2070), *range(0xFFF9, 0xFFFC),
@@ -25,15 +26,15 @@ def sanitise(text: str) -> str:
     Line endings become LF, tabs become four spaces, control characters become Unicode control pictures, and
     bidirectional or invisible characters become `\\u{…}`. The result never contains ESC, CR, NUL, C1 or DEL.
     """
-    text = _LINES.sub("\n", text).replace("\t", "    ")
+    text = _LINE_BREAKS.sub("\n", text).replace("\t", "    ")
     escaped = "".join(char if char == "\n" else _escape(char) for char in text)
     return "\n".join(line.rstrip() for line in escaped.strip("\n").split("\n"))
 
 
 def _escape(char: str) -> str:
     code = ord(char)
-    if code in _PICTURES:
-        return _PICTURES[code]
+    if code in _CONTROL_PICTURES:
+        return _CONTROL_PICTURES[code]
     return f"\\u{{{code:04x}}}" if code in _HIDDEN else char
 
 

@@ -1,4 +1,7 @@
-"""Start the wake service when an agent needs it. The service then exits once it is no longer used."""
+"""Start the wake service, which delivers prompts to running agents, when an agent needs it.
+
+The service then detaches from that agent, and exits once it is no longer used.
+"""
 
 from __future__ import annotations
 
@@ -12,10 +15,10 @@ from typing import Final
 from tessera.core.runtime import Runtime
 from tessera.wake.paths import make_private, state_directory
 
-RESTART_US: Final = 10_000_000  # between attempts
+RESTART_US: Final = 10_000_000  # the minimum time between attempts to start it
 LOG_BYTES_MAX: Final = 1 << 20  # a longer log is emptied at the next start
 # Prefixes of the variables that belong to just one session.
-_PRIVATE: Final = ("TESSERA_KEY", "CLAUDE_CODE_", "CLAUDECODE", "CLAUDE_JOB_")
+_SESSION_PREFIXES: Final = ("TESSERA_KEY", "CLAUDE_CODE_", "CLAUDECODE", "CLAUDE_JOB_")
 
 
 def log_path(environ: Mapping[str, str] = os.environ) -> Path:
@@ -56,11 +59,15 @@ class ServiceStarter:
         with path.open("wb" if is_long else "ab") as log:
             subprocess.run(
                 [sys.executable, "-P", "-m", "tessera", "wake", "serve", "--until-unused"],
-                env={name: value for name, value in self._environ.items() if not name.startswith(_PRIVATE)},
+                env={
+                    name: value
+                    for name, value in self._environ.items()
+                    if not name.startswith(_SESSION_PREFIXES)
+                },
                 cwd="/",
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
                 start_new_session=True,  # so that it survives the terminal, for the other agents
-                check=False,  # it returns in `leave_agent`, and the caller finds out whether the service runs
+                check=False,  # the child exits in `leave_agent`, so its code says nothing of the service
             )

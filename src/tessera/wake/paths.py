@@ -1,4 +1,4 @@
-"""Locations of the wake service's socket and message store."""
+"""Locations of the socket and database of the wake service, which delivers prompts to running agents."""
 
 from __future__ import annotations
 

@@ -1,10 +1,11 @@
 """The files in which joined agents and bridges report that they are running, and what they serve.
 
-`status`, `logs` and the doctors read them to explain why a task waits, and the wake service to learn of
-joined sessions. An entry counts only while the process that wrote it runs, so nothing has to be cleaned up
-after a crash or a reboot.
+A joined agent (`Member`) is an interactive agent session that works on a queue's tasks. A bridge (`tessera
+wake bridge`) is a process that prompts idle agents while a queue has tasks for them.
 
-A bridge (`tessera wake bridge`) also lists in a text file why it cannot wake an agent, for `wake doctor`.
+`status`, `logs` and the `doctor` commands read these files to explain why a task waits. The wake service
+reads them to find joined agents. An entry counts only while the process that wrote it runs, so nothing has to
+be cleaned up after a crash or a reboot. A bridge also lists in a text file why it cannot wake an agent.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from tessera.core.system.file_lock import locked
 from tessera.wake import processes
 from tessera.wake.paths import make_private
 
-PROBLEMS_SECONDS_MAX: Final = 120  # a bridge rewrites its file in every pass, so an older file has no bridge
+PROBLEMS_SECONDS_MAX: Final = 120  # a running bridge keeps rewriting its file, so an older one is stale
 
 
 class Process(msgspec.Struct, frozen=True):
@@ -41,7 +42,7 @@ class Process(msgspec.Struct, frozen=True):
 
 
 class Problem(msgspec.Struct, frozen=True):
-    """Why an agent is not working, as the rest of a sentence about it, and any command that helps."""
+    """Why an agent is not working, and any command that helps. `reason` follows the agent's name."""
 
     reason: str
     command: str = ""
@@ -49,7 +50,7 @@ class Problem(msgspec.Struct, frozen=True):
 
 
 class Stake(IntEnum):
-    """How much a conversation would lose with its name."""
+    """How much a conversation would lose if its name were given to another session."""
 
     NONE = 0
     KNOWN = 1  # it has used the tools, or has been cleared or resumed
@@ -83,7 +84,7 @@ class Member(msgspec.Struct, frozen=True):
     stake: Stake = Stake.SENDER
     is_wakeable: bool = True
     is_mail_only: bool = False
-    goes_last: bool = False  # it leads or plans, so other agents are woken first
+    goes_last: bool = False  # it delegates or plans, so other agents are woken first
     holds_task: bool = False
 
     @property
@@ -154,8 +155,8 @@ class Presence:
 
     def running(self, kind: type[Entry], store: str | None = None) -> list[Entry]:
         """Return the entries whose processes are running, for one store or for all."""
-        found = (each for each in self.all(kind) if store in (None, each.store))
-        return [each for each in found if all(map(self.is_running, each.processes))]
+        entries = (entry for entry in self.all(kind) if store in (None, entry.store))
+        return [entry for entry in entries if all(map(self.is_running, entry.processes))]
 
     def save(self, entry: Member | RunningBridge) -> None:
         """Write an entry, replacing the one with its name."""

@@ -25,7 +25,8 @@ def started(pid: int) -> str | None:
         fields = stat.read_text(encoding="utf-8", errors="replace").rpartition(")")[2].split()
     except OSError:
         return None
-    return None if fields[0] in ("Z", "X") else fields[19]  # Field 22 in proc(5): start time in ticks.
+    # In proc(5), these are field 3, the state (zombie or dead), and field 22, the start time in ticks.
+    return None if fields[0] in ("Z", "X") else fields[19]
 
 
 def is_running(pid: int, start: str | None) -> bool:

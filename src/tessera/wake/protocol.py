@@ -1,4 +1,4 @@
-"""The wire protocol: newline-delimited JSON, with a request type for each operation.
+"""The protocol of the service that prompts running agents: JSON lines, with a request type per operation.
 
 Unknown request fields are ignored so that minor versions can add fields. Otherwise parsing is strict. A
 request must be one UTF-8 object without duplicate keys, lone surrogates or out-of-range numbers.
@@ -41,6 +41,7 @@ Repos = Annotated[list[Name], Meta(min_length=1, max_length=limits.REPOS_PER_END
 Attempts = Annotated[int, Meta(ge=1, le=limits.ATTEMPTS_MAX)]
 AckSeconds = Annotated[int, Meta(ge=1, le=limits.ACK_SECONDS_MAX)]
 Kind = Literal["hook", "pty", "tmux", "file"]
+# The agent program that runs in a session.
 Harness = Literal["codex", "claude", "other"]
 AckMode = Literal["injected", "acknowledged"]
 AckSource = Literal["agent", "hook", "session", "mcp", "file", "operator", "client"]
@@ -245,6 +246,7 @@ def parse(line: bytes) -> dict[str, Any]:
         )
         if not isinstance(value, dict):
             raise ValueError("the top-level value is not an object")
+        # Raises `UnicodeEncodeError` for a lone surrogate.
         json.dumps(value, ensure_ascii=False).encode("utf-8")
     except UnicodeEncodeError as error:
         raise InvalidJson("the request is not valid Unicode: it contains a lone surrogate") from error
@@ -272,10 +274,10 @@ def _integer(digits: str) -> int:
 
 
 def _reject_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    found = dict(pairs)
-    if len(found) != len(pairs):
+    members = dict(pairs)
+    if len(members) != len(pairs):
         raise ValueError("duplicate key")
-    return found
+    return members
 
 
 def decode_request(request: dict[str, Any], kind: type[Request]) -> Any:
@@ -284,6 +286,7 @@ def decode_request(request: dict[str, Any], kind: type[Request]) -> Any:
         return msgspec.convert(request, kind)
     except msgspec.ValidationError as error:
         detail = str(error)
+        # msgspec puts the path last in its message, in backticks.
         field = detail.rsplit("`", 2)[-2].removeprefix("$.") if "`" in detail else None
         raise InvalidRequest(detail[:200], field=field) from error
 
@@ -330,7 +333,7 @@ def _envelope(request: dict[str, Any]) -> dict[str, Any]:
     op = request.get("op")
     if isinstance(op, str):
         envelope["op"] = op[:64]
-    number = request.get("id")
-    if isinstance(number, str | int):
-        envelope["id"] = number
+    request_id = request.get("id")
+    if isinstance(request_id, str | int):
+        envelope["id"] = request_id
     return envelope

@@ -6,13 +6,14 @@
 from dataclasses import dataclass
 from typing import Final
 
+# States of a wake. `INJECTED` means written to an agent that does not have to acknowledge it.
 PENDING: Final = "pending"
 AWAITING_ACK: Final = "awaiting_ack"
 INJECTED: Final = "injected"
 ACKNOWLEDGED: Final = "acknowledged"
 FAILED: Final = "failed"
 
-WITHDRAWN: Final = "withdrawn"  # An event and a reason for `failed`, because the protocol fixes the states.
+WITHDRAWN: Final = "withdrawn"  # An event and a failure reason. The protocol has no such state.
 
 
 NEW: Final = None
@@ -34,8 +35,9 @@ DELIVERY: Final[dict[tuple[str | None, str], frozenset[str]]] = {
     (FAILED, PENDING): frozenset({"retried"}),
 }
 
-MAIL_ONLY: Final = "mail_only"  # In the target of a session that gets only the wakes that name it.
+MAIL_ONLY: Final = "mail_only"  # A key in an endpoint's `target`: it gets only wakes addressed to it.
 FOUND_KIND: Final = "session"  # Endpoint kind for a session that the service discovered.
+# States of an endpoint.
 LIVE: Final = "live"
 STALE: Final = "stale"  # Its connection or agent is unreachable but may return.
 GONE: Final = "gone"
@@ -65,6 +67,7 @@ BLOCKED: Final = "blocked"
 # Waiting for a user or for the end of a turn never counts as an attempt.
 HUMAN: Final = frozenset({USER_TYPING, DRAFT, BUSY, BLOCKED})
 
+# Outcomes of one delivery attempt.
 WRITTEN: Final = "written"
 NOT_READY: Final = "not_ready"  # Nothing was typed.
 STAGED: Final = "staged"  # The text may be in the input box, but Enter was withheld or ignored.

@@ -1,4 +1,9 @@
-"""The `tessera wake serve` process, which handles connections and runs the delivery loop."""
+"""The `tessera wake serve` process, which handles connections and runs the delivery loop.
+
+The service delivers wakes (prompts) to running agents. Most connections carry requests for `service.py`. Two
+kinds stay open: a subscription to events, and the connection of a wrapper, the `tessera wake run` process
+that types wakes into an agent's terminal.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +41,7 @@ from tessera.wake.storage import endpoint_registry, queries
 log = get_logger("tessera.wake")
 REPLACED_EXIT: Final = 3  # The socket was removed or replaced, so a supervisor should restart us.
 WATCH_SECONDS: Final = 1.0
-UNUSED_SECONDS: Final = 60  # Joined agents and bridges make a request several times in this period.
+UNUSED_SECONDS: Final = 60  # Clients that need the service make several requests in this period.
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
@@ -101,7 +106,7 @@ class Daemon:
         self._was_used = False
         self._subscribers: set[asyncio.Event] = set()
         # The store calls this from its own thread.
-        service.store.after_commit = partial(loop.call_soon_threadsafe, self._note_events)
+        service.store.after_commit = partial(loop.call_soon_threadsafe, self._notify_of_events)
 
     def stop(self, code: int) -> None:
         """Begin shutting down. New requests are rejected, and those in progress may finish."""
@@ -212,32 +217,33 @@ class Daemon:
             )
         await self._service.run(endpoint_registry.resumed, request.endpoint_id, request.resume_token)
         dispatcher = self._service.dispatcher
-        line = WrapperConnection(lambda event: _send(writer, protocol.line_of(event)))
-        before = dispatcher.wrappers.get(request.endpoint_id)
-        if before is not None:
-            before.close()
-        dispatcher.wrappers[request.endpoint_id] = line
+        wrapper = WrapperConnection(lambda event: _send(writer, protocol.line_of(event)))
+        previous = dispatcher.wrappers.get(request.endpoint_id)
+        if previous is not None:
+            previous.close()
+        dispatcher.wrappers[request.endpoint_id] = wrapper
         dispatcher.forget(request.endpoint_id)
         try:
             await _send(writer, protocol.response_line(payload, {"attached": True}))
             self._service.work_pending.set()
             while (message := await _read_line(reader, TTL_MS / 1_000)) is not None:
-                self._on_wrapper_message(line, protocol.parse(message))
+                self._on_wrapper_message(wrapper, protocol.parse(message))
         except WakeError as error:
             log.warning("closing the connection to `wake run`: %s", error.detail)
         finally:
-            line.close()
-            if dispatcher.wrappers.get(request.endpoint_id) is line:
+            wrapper.close()
+            if dispatcher.wrappers.get(request.endpoint_id) is wrapper:
                 del dispatcher.wrappers[request.endpoint_id]
-                leaving = self._service.run(
+                mark_stale = self._service.run(
                     endpoint_registry.set_liveness, request.endpoint_id, states.STALE, "not_connected"
                 )
-                await asyncio.shield(leaving)
+                await asyncio.shield(mark_stale)
 
-    def _on_wrapper_message(self, line: WrapperConnection, message: dict[str, Any]) -> None:
+    def _on_wrapper_message(self, wrapper: WrapperConnection, message: dict[str, Any]) -> None:
+        """Pass a wrapper's response to the waiting request, under the key that `PtyEndpoint` gave it."""
         key = message.get("lease_id") if message.get("op") == "inject_result" else message.get("message_id")
         if isinstance(key, str):
-            line.resolve(key, message)
+            wrapper.resolve(key, message)
         self._service.work_pending.set()
 
     async def _subscribe(self, payload: dict[str, Any], streams: Streams) -> None:
@@ -248,8 +254,8 @@ class Daemon:
         """
         request: protocol.Subscribe = protocol.decode_request(payload, protocol.Subscribe)
         writer = streams[1]
-        high = await self._service.run(queries.last_event)
-        after = high if request.after is None else request.after
+        newest_at_start = await self._service.run(queries.last_event)
+        after = newest_at_start if request.after is None else request.after
         await _send(writer, protocol.response_line(payload, {"subscribed": True, "from": after}))
         new_events = asyncio.Event()
         self._subscribers.add(new_events)
@@ -257,14 +263,15 @@ class Daemon:
             while True:
                 new_events.clear()
                 rows = await self._service.run(queries.events, after, EVENTS_WAITING_MAX + 1)
-                if len(rows) > EVENTS_WAITING_MAX and after >= high:
-                    await _send(writer, _lagged(after))
+                # A backlog that the subscriber asked for when it connected does not count as lagging.
+                if len(rows) > EVENTS_WAITING_MAX and after >= newest_at_start:
+                    await _send(writer, _lagged_line(after))
                     return
                 for row in await self._service.run(queries.matching_events, rows, request):
                     try:
                         await _send(writer, protocol.line_of(queries.event_to_json(row)))
                     except TimeoutError:
-                        writer.write(_lagged(row.seq))  # Arrives after the buffered events.
+                        writer.write(_lagged_line(row.seq))  # Arrives after the buffered events.
                         return
                 if rows:
                     after = rows[-1].seq
@@ -274,7 +281,7 @@ class Daemon:
         finally:
             self._subscribers.discard(new_events)
 
-    def _note_events(self) -> None:
+    def _notify_of_events(self) -> None:
         self._service.work_pending.set()  # A scan may have moved a wake to a live session.
         for new_events in self._subscribers:
             new_events.set()
@@ -293,7 +300,7 @@ async def _read_line(reader: asyncio.StreamReader, seconds: float) -> bytes | No
         raise TimedOut(f"no complete request was received within {seconds:g} seconds") from error
 
 
-def _lagged(after: int) -> bytes:
+def _lagged_line(after: int) -> bytes:
     """Build the final message for a lagging subscriber, with the cursor to resume from."""
     return protocol.line_of({"event": "lagged", "resume_after": after})
 

@@ -54,6 +54,7 @@ from tessera.wake.storage.store import Transaction
 from tessera.wake.terminals.tmux import TmuxEndpoint
 
 log = get_logger("tessera.wake")
+# Runs a function in a database transaction, and returns its result.
 Run = Callable[..., Awaitable[Any]]
 
 
@@ -64,25 +65,25 @@ class WriterGate:
         self._run = run
         self._runtime = runtime
         self._delivery = delivery
-        self._end = runtime.elapsed_us() + WRITE_US
+        self._deadline_us = runtime.elapsed_us() + WRITE_US
 
     async def typing(self) -> bool:
-        has_lease = await self._note("typing")
+        has_lease = await self._record_phase("typing")
         self._runtime.crash_point("wake.typing")
         return has_lease
 
     async def typed(self) -> bool:
-        has_lease = await self._note("typed")
+        has_lease = await self._record_phase("typed")
         self._runtime.crash_point("wake.typed")
         return has_lease
 
-    async def _note(self, phase: str) -> bool:
+    async def _record_phase(self, phase: str) -> bool:
         message_id = self._delivery.message.message_id
         lease_id = self._delivery.lease_id
         return await self._run(deliveries.note_phase, message_id, lease_id, phase)
 
     def late(self) -> bool:
-        return self._runtime.elapsed_us() >= self._end
+        return self._runtime.elapsed_us() >= self._deadline_us
 
 
 class Dispatcher:
@@ -101,7 +102,7 @@ class Dispatcher:
         self._not_before: dict[str, int] = {}  # Endpoint -> earliest next write, on the monotonic clock.
         self._checked: dict[str, int] = {}  # Endpoint -> time of its last liveness check.
         self._blocked: dict[str, int] = {}  # Endpoint -> time a hook reported a permission prompt.
-        self._sweep_at = runtime.elapsed_us()  # When the next sweep is due.
+        self._sweep_at = runtime.elapsed_us()  # When to check next for deliveries that have timed out.
         self._clock_offset: int | None = None  # Wall clock minus monotonic clock.
 
     async def step(self) -> None:
@@ -110,7 +111,7 @@ class Dispatcher:
         now = self._runtime.elapsed_us()
         if now >= self._sweep_at:
             self._sweep_at = now + SWEEP_US
-            await self._acknowledge_taken()
+            await self._acknowledge_from_transcripts()
             await self._run(deliveries.sweep)
             await self.refresh(age_us=CHECK_US)
         self._not_before = {endpoint_id: at for endpoint_id, at in self._not_before.items() if at > now}
@@ -136,8 +137,8 @@ class Dispatcher:
         if next_due is None:
             return IDLE_SECONDS
         wait_us = min([self._sweep_at, *self._not_before.values()]) - self._runtime.elapsed_us()
-        if (ahead := next_due * 1_000 - self._runtime.now_us()) > 0:
-            wait_us = min(wait_us, ahead)
+        if (until_due_us := next_due * 1_000 - self._runtime.now_us()) > 0:
+            wait_us = min(wait_us, until_due_us)
         return max(0.001, wait_us / 1e6)
 
     def forget(self, endpoint_id: str) -> None:
@@ -145,7 +146,7 @@ class Dispatcher:
         self._checked.pop(endpoint_id, None)
         self._not_before.pop(endpoint_id, None)
 
-    async def _acknowledge_taken(self) -> None:
+    async def _acknowledge_from_transcripts(self) -> None:
         """Mark a delivered prompt as acknowledged once it shows up in the agent's transcript."""
         waiting: dict[str, list[str]] = {}
         for wake in await self._run(lambda tx: tx.all("awaiting")):
@@ -175,15 +176,18 @@ class Dispatcher:
         Agents do not report when the dialog closes, so the report expires after `BLOCKED_US`. It applies only
         to sessions that receive prompts by simulated typing.
         """
-        at = self._blocked.get(row.endpoint_id)
-        typed_into = row.kind in ("tmux", "pty") and self._sessions.of_endpoint(row.endpoint_id) is None
-        return typed_into and at is not None and self._runtime.elapsed_us() - at < BLOCKED_US
+        blocked_at = self._blocked.get(row.endpoint_id)
+        is_typed_into = row.kind in ("tmux", "pty") and self._sessions.of_endpoint(row.endpoint_id) is None
+        return (
+            is_typed_into and blocked_at is not None and self._runtime.elapsed_us() - blocked_at < BLOCKED_US
+        )
 
     async def refresh(self, repo: str | None = None, age_us: int = FRESH_US) -> None:
         """Recheck the liveness of all endpoints (registered agent sessions), or only those in `repo`.
 
         An endpoint that was checked within the last `age_us` microseconds is skipped.
         """
+        # An age of 0 asks for current results, so wait for the whole scan.
         await (self._sessions.scan_briefly(age_us) if age_us else self._sessions.scan(0))
         now = self._runtime.elapsed_us()
         rows = [
@@ -201,6 +205,7 @@ class Dispatcher:
         return at is not None and self._runtime.elapsed_us() - at < FRESH_US
 
     async def _check(self, row: EndpointRow) -> Liveness:
+        """Check whether an endpoint is still reachable, and store its state if that has changed."""
         try:
             liveness = await self._endpoint(row).identify()
             if liveness is ALIVE and row.owner_pid is not None and row.kind != "hook":
@@ -255,20 +260,28 @@ class Dispatcher:
         Return True if the following prompt can be tried immediately.
         """
         has_session = self._sessions.of_endpoint(endpoint_id) is not None
-        row, head = await self._run(_next, endpoint_id, has_session)
-        if row is None or head is None:
+        row, next_wake = await self._run(_endpoint_and_next_wake, endpoint_id, has_session)
+        if row is None or next_wake is None:
             return False
         liveness = Liveness(row.state, row.reason)
         endpoint = self._endpoint(row)
         if row.state not in states.ENDED and not self._just_checked(endpoint_id):
             liveness = await self._check(row)
         if liveness.state == states.LIVE:
-            reason = states.BLOCKED if self._was_just_blocked(row) else await _ready(endpoint, row, head)
+            reason = (
+                states.BLOCKED
+                if self._was_just_blocked(row)
+                else await _why_not_ready(endpoint, row, next_wake)
+            )
             if reason is None and row.kind in ("tmux", "pty") and not isinstance(endpoint, SessionEndpoint):
                 # An agent with its own message channel may have just started in this terminal.
                 await self._sessions.scan(FRESH_US)
                 endpoint = self._endpoint(row)
-                reason = await _ready(endpoint, row, head) if isinstance(endpoint, SessionEndpoint) else None
+                reason = (
+                    await _why_not_ready(endpoint, row, next_wake)
+                    if isinstance(endpoint, SessionEndpoint)
+                    else None
+                )
             elif reason == "session_not_found":
                 await self._sessions.scan_briefly(FRESH_US)
             if reason is not None:  # The endpoint may be unready because it is gone.
@@ -278,10 +291,10 @@ class Dispatcher:
         if liveness.state in states.ENDED:
             return False  # Its wakes wait for a replacement without using an attempt.
         if reason is not None:
-            await self._run(deliveries.defer, head.message_id, reason)
+            await self._run(deliveries.defer, next_wake.message_id, reason)
             self._not_before[endpoint_id] = self._runtime.elapsed_us() + RECHECK_US
             return False
-        delivery = await self._run(deliveries.claim, head.message_id)
+        delivery = await self._run(deliveries.claim, next_wake.message_id)
         if delivery is None:
             return False
         try:
@@ -292,10 +305,12 @@ class Dispatcher:
             result = states.Result(states.STAGED, _error_reason(error, row))
         if result.outcome == states.NOT_READY and result.reason != "too_long_for_one_line":
             reason = result.reason or result.outcome
-            await self._run(deliveries.put_back, head.message_id, delivery.lease_id, reason)
+            await self._run(deliveries.put_back, next_wake.message_id, delivery.lease_id, reason)
             self._not_before[endpoint_id] = self._runtime.elapsed_us() + PUT_BACK_US
             return False
-        await self._run(deliveries.report, head.message_id, delivery.lease_id, result.outcome, result.reason)
+        await self._run(
+            deliveries.report, next_wake.message_id, delivery.lease_id, result.outcome, result.reason
+        )
         self._sweep_at = min(self._sweep_at, self._runtime.elapsed_us() + FIRST_SWEEP_US)
         return True
 
@@ -315,7 +330,7 @@ class Dispatcher:
             await self._run(deliveries.shift, jump // 1_000)
 
 
-async def _ready(endpoint: Endpoint, row: EndpointRow, message: MessageRow) -> str | None:
+async def _why_not_ready(endpoint: Endpoint, row: EndpointRow, message: MessageRow) -> str | None:
     """Return why the agent session `endpoint` cannot receive `message` now, or None if it can.
 
     An exception during the check is returned as a reason, so that other sessions are unaffected.
@@ -337,7 +352,7 @@ def _error_reason(error: Exception, row: EndpointRow) -> str:
     return f"unforeseen: {type(error).__name__}: {error}"
 
 
-def _next(
+def _endpoint_and_next_wake(
     tx: Transaction, endpoint_id: str, has_session: bool
 ) -> tuple[EndpointRow | None, MessageRow | None]:
     """Return an endpoint and its next prompt. A session's interrupts overtake its other prompts."""

@@ -1,4 +1,9 @@
-"""The wake service's request handlers."""
+"""The request handlers of the wake service, which delivers prompts (wakes) to running agents.
+
+An endpoint is an agent session that is registered to receive wakes. A wake is addressed to a repository, by
+its name in the `Registry`. Every accepted wake is also appended to the capture file, a log that can be
+replayed. `daemon.py` reads the requests from the socket.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +38,12 @@ from tessera.wake.terminals.tmux import TmuxTarget
 log = get_logger("tessera.wake")
 T = TypeVar("T")
 Fields = dict[str, Any]
-_TARGETS: dict[str, Any] = {"tmux": TmuxTarget, "file": FileTarget, "hook": HookTarget, "pty": dict[str, Any]}
+_TARGET_TYPES: dict[str, Any] = {
+    "tmux": TmuxTarget,
+    "file": FileTarget,
+    "hook": HookTarget,
+    "pty": dict[str, Any],
+}
 
 
 class Service:
@@ -91,7 +101,7 @@ class Service:
         await self.run(endpoint_registry.all_stale)
         await self.run(prune_events)
         await self.run_blocking(remove_task_texts, self.store, self.capture)
-        await self.run_blocking(self._catch_up)
+        await self.run_blocking(self._update_capture_file)
 
     async def close(self) -> None:
         """Wait for deliveries in progress to finish, then close the store."""
@@ -113,7 +123,9 @@ class Service:
 
         Only repositories that have a registered agent session are searched.
         """
-        for repo, path in await self.run_blocking(self._repositories, await self.run(_repos)):
+        for repo, path in await self.run_blocking(
+            self._repository_paths, await self.run(_repos_with_endpoints)
+        ):
             for message_id in await self.run_blocking(ack_files.found, path):
                 try:
                     stored = await self.run(queries.message, protocol.GetMessage(message_id=message_id))
@@ -126,7 +138,7 @@ class Service:
                 except WakeError:
                     continue  # Leave the file of an unknown id in place.
 
-    def _repositories(self, names: set[str]) -> list[tuple[str, Path]]:
+    def _repository_paths(self, names: set[str]) -> list[tuple[str, Path]]:
         return [(name, path) for name in sorted(names) for path in self.registry.paths(name)]
 
     async def _ping(self, request: protocol.Ping) -> Fields:
@@ -160,7 +172,7 @@ class Service:
         for repo in request.repos:
             await self.run_blocking(self.registry.require, repo)
         try:
-            msgspec.convert(request.target, _TARGETS[request.kind])
+            msgspec.convert(request.target, _TARGET_TYPES[request.kind])
         except msgspec.ValidationError as error:
             raise InvalidRequest(f"target: {error}"[:200], field="target") from error
         await self.dispatcher.refresh()
@@ -203,7 +215,7 @@ class Service:
         )
 
     async def _endpoints(self, request: protocol.Endpoints) -> Fields:
-        await self.sessions.scan(0)
+        await self.sessions.scan(age_us=0)
         await self.dispatcher.refresh(request.repo)
         response = await self.run(endpoint_registry.listed, request)
         for endpoint in response["endpoints"]:
@@ -214,7 +226,7 @@ class Service:
         return response
 
     async def _sessions(self, request: protocol.Sessions) -> Fields:
-        await self.sessions.scan(0)
+        await self.sessions.scan(age_us=0)
         return {"sessions": self.sessions.to_json()}
 
     async def _send(self, request: protocol.Send) -> Fields:
@@ -224,7 +236,7 @@ class Service:
         try:
             response = await self.run_blocking(self._admit, request, metadata)
         except Unavailable:  # An agent may have started since the last scan.
-            await self.dispatcher.refresh(request.target_repo, 0)
+            await self.dispatcher.refresh(request.target_repo, age_us=0)
             try:
                 response = await self.run_blocking(self._admit, request, metadata)
             except Unavailable as error:
@@ -245,10 +257,10 @@ class Service:
         response = self.store.run(admission.send, request, metadata)
         if not response["deduplicated"]:
             self.runtime.crash_point("wake.capture")
-            self._catch_up()
+            self._update_capture_file()
         return response
 
-    def _catch_up(self) -> None:
+    def _update_capture_file(self) -> None:
         """Append to `capture.jsonl` any stored wake-up prompts that the file lacks.
 
         A write error does not block delivery. It is logged, and the next send tries again.
@@ -276,5 +288,5 @@ class Service:
         return counted | {"db_bytes": await self.run_blocking(self.store.bytes), "uptime_s": uptime_s}
 
 
-def _repos(tx: Transaction) -> set[str]:
+def _repos_with_endpoints(tx: Transaction) -> set[str]:
     return {repo for row in tx.all("open_endpoints") for repo in row.repo_names}

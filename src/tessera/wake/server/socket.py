@@ -1,4 +1,8 @@
-"""The service's Unix socket. It has mode 0600 from creation and accepts only the same user's processes."""
+"""The Unix socket on which the wake service, which prompts running agents, accepts requests.
+
+The socket has mode 0600 from its creation, and accepts only the same user's processes. The service either
+creates it, or inherits it from systemd (socket activation).
+"""
 
 from __future__ import annotations
 
@@ -92,7 +96,7 @@ def _file_of(inherited: socket.socket) -> Path:
 def _is_listening(path: Path) -> bool:
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         probe.setblocking(False)
-        return probe.connect_ex(str(path)) in (0, errno.EAGAIN)  # the second if its backlog is full
+        return probe.connect_ex(str(path)) in (0, errno.EAGAIN)  # EAGAIN: its backlog is full
 
 
 def _bind(directory: Path) -> Listener:
@@ -109,16 +113,16 @@ def _bind(directory: Path) -> Listener:
             f"another process listens on {path}. If that is systemd, it starts the wake service when needed. "
             "To run the service yourself, first run `systemctl --user stop tessera-wake.socket`"
         )
-    hidden = directory / ".next"
-    hidden.unlink(missing_ok=True)
+    temporary = directory / ".next"
+    temporary.unlink(missing_ok=True)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-    before = os.umask(0o177)
+    previous_umask = os.umask(0o177)
     try:
-        listener.bind(str(hidden))
+        listener.bind(str(temporary))
     finally:
-        os.umask(before)
+        os.umask(previous_umask)
     listener.listen(2 * CONNECTIONS_MAX)
-    os.rename(hidden, path)
+    os.rename(temporary, path)
     return Listener(listener, path, path.lstat().st_ino)
 
 
@@ -136,8 +140,10 @@ def check_peer(peer: socket.socket) -> None:
     """
     uid: int | None = None
     if sys.platform != "darwin" and peer_check() == "so_peercred":
+        # The 12 bytes are a `struct ucred`: pid, uid and gid.
         uid = struct.unpack("3i", peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[1]
     elif peer_check() == "local_peercred":
-        uid = struct.unpack_from("=II", peer.getsockopt(0, 1, 76))[1]  # SOL_LOCAL, LOCAL_PEERCRED: xucred
+        # 0 is SOL_LOCAL and 1 is LOCAL_PEERCRED. The 76 bytes are a `struct xucred`: version, uid and groups.
+        uid = struct.unpack_from("=II", peer.getsockopt(0, 1, 76))[1]
     if uid is not None and uid != os.geteuid():
         raise Forbidden("the socket's peer runs as a different user")

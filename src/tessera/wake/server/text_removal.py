@@ -1,4 +1,9 @@
-"""Remove the text of tasks from the wake service's database and capture file, where 0.8 stored it."""
+"""Remove the text of tasks that version 0.8 stored in the wake service's files.
+
+Wakes (prompts for running agents) from Tessera's MCP server quote tasks, and erasing a task cannot reach such
+copies. At start-up, their bodies are replaced with a fixed placeholder, the stand-in, both in the database
+and in the capture file (the log of accepted wakes). See `storage/task_texts.py`.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,10 @@
-"""Claude Code sessions, which accept messages from the same user on a Unix socket.
+"""Find running Claude Code sessions, and send them wakes (prompts) through their Unix sockets.
 
 Each live session has a `sessions/PID.json` file in the configuration directory, with its status and socket
 path. The socket sends no response, so delivery is confirmed by the `UserPromptSubmit` hook or by the
 session's transcript.
+
+`home` is a configuration directory, such as `~/.claude`. The module implements `session.Program`.
 """
 
 from __future__ import annotations
@@ -33,13 +35,13 @@ PROGRAM: Final = CLAUDE.name
 home_of: Final = CLAUDE.config_directory
 _STATUS: Final[dict[str, Status]] = {"idle": "idle", "busy": "busy", "waiting": "blocked"}
 _PLACES: Final[dict[str, Place]] = {"interactive": "terminal", "bg": "background"}
-_HELD: Final = re.compile(r'"content":"Held peer message.*Tessera wake m_')
+_HELD_FOR_APPROVAL: Final = re.compile(r'"content":"Held peer message.*Tessera wake m_')
 FLUSH_POLL_SECONDS: Final = 0.05
 FLUSH_POLLS_MAX: Final = 40
 _MESSAGE: Final = re.compile(r'"role":"(?:user|assistant)"')
 _MCP_CALL: Final = re.compile(r'"type":"tool_use","id":"[^"]*","name":"mcp__')
 _MODE: Final = re.compile(r'"permissionMode":|"type":"plan_mode')
-_NOTICES: Final = {"plan_mode": True, "plan_mode_reentry": True, "plan_mode_exit": False}
+_PLAN_MODE_AFTER: Final = {"plan_mode": True, "plan_mode_reentry": True, "plan_mode_exit": False}
 HOLDS_WAKE: Final = (
     "holds each wake for your approval, as Claude Code does when it bypasses permissions. Approve it in the "
     'terminal, or set "crossSessionInbound": "accept" in its settings, which lets any of your processes '
@@ -82,10 +84,13 @@ def _read(path: Path) -> dict[str, Any]:
     return info if isinstance(info, dict) else {}
 
 
-def _is_current(info: dict[str, Any], since: str | None) -> bool:
+def _is_current(info: dict[str, Any], process_start: str | None) -> bool:
     """Return False if a session's file belongs to a process that has exited."""
-    recorded = str(info.get("procStart", since))
-    return since is not None and not (recorded.isdigit() and since.isdigit() and recorded != since)
+    recorded = str(info.get("procStart", process_start))
+    if process_start is None:
+        return False
+    is_pid_reused = recorded.isdigit() and process_start.isdigit() and recorded != process_start
+    return not is_pid_reused
 
 
 def _session(home: Path, path: Path) -> Session | None:
@@ -98,15 +103,15 @@ def _session(home: Path, path: Path) -> Session | None:
     place = _PLACES.get(str(info.get("kind", "interactive")))
     if place is None or is_single_run(info) or info.get("spare"):
         return None
-    since = started(pid)
-    if since is None or not _is_current(info, since):
+    process_start = started(pid)
+    if process_start is None or not _is_current(info, process_start):
         return None
     address = info.get("messagingSocketPath")
     return Session(
         program=PROGRAM,
         session_id=session_id,
         pid=pid,
-        started=since,
+        started=process_start,
         folder=folder,
         home=str(home),
         status=_STATUS.get(str(info.get("status")), "unknown"),
@@ -131,10 +136,11 @@ def moved_from(home: Path, info: dict[str, Any]) -> str:
     if earlier := _read(home / "jobs" / str(job) / "state.json").get("movedFromSessionId"):
         return str(earlier)
     others = map(_read, (home / "sessions").glob("*.json"))
-    return next((str(each.get("sessionId", "")) for each in others if each.get("parkedJobId") == job), "")
+    return next((str(other.get("sessionId", "")) for other in others if other.get("parkedJobId") == job), "")
 
 
 def _trouble(info: dict[str, Any]) -> str:
+    """Return the code in `delay_reasons` for why a session cannot receive prompts, or ""."""
     if info.get("parkedJobId"):
         return states.IN_BACKGROUND
     return "" if _is_own_socket(info.get("messagingSocketPath")) else "no_inbox"
@@ -204,7 +210,7 @@ def holds_wake(home: Path, session_id: str) -> bool:
     """Return True if Claude Code has held a wake for the user's approval, and has had no turn since."""
     for path in transcripts_of(home, session_id):
         for line in reversed(list(last_lines(path))):
-            if '"type":"system"' in line and _HELD.search(line):
+            if '"type":"system"' in line and _HELD_FOR_APPROVAL.search(line):
                 return True
             if '"type":"user"' in line or '"type":"assistant"' in line:
                 break
@@ -238,7 +244,7 @@ def plans_after(entry: Mapping[str, Any], was_planning: bool) -> bool:
     """Return True if Claude Code is in plan mode after an entry of its transcript."""
     if entry.get("type") == "user" and "permissionMode" in entry:
         return bool(entry["permissionMode"] == "plan")
-    return _NOTICES.get(str(table(entry, "attachment").get("type")), was_planning)
+    return _PLAN_MODE_AFTER.get(str(table(entry, "attachment").get("type")), was_planning)
 
 
 def _wait_for_call(path: Path, sleep: Callable[[float], None]) -> None:

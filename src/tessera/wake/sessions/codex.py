@@ -3,6 +3,9 @@
 Codex normally runs its conversations in a background server, which can list them. Some flags make Codex run
 without the server: `--no-daemon`, `-c` and `--dangerously-bypass-hook-trust`. Such a session accepts queued
 messages only after the user has sent a first message.
+
+`home` is a configuration directory, such as `~/.codex`, and a thread is Codex's name for a conversation. The
+module implements `session.Program`.
 """
 
 from __future__ import annotations
@@ -36,7 +39,7 @@ from tessera.wake.states import Result
 
 PROGRAM: Final = CODEX.name
 home_of: Final = CODEX.config_directory
-HELD_SECONDS: Final = 1.0  # A message queued this long in an idle conversation is considered held.
+HELD_SECONDS: Final = 1.0  # A message queued this long in an idle conversation is considered stuck.
 LOCKS: Final = "thread-writer-locks"  # One ID.lock per open conversation, held by its runner.
 _NO_TERMINAL: Final = frozenset({"exec", "e", "app-server", "exec-server", "mcp-server"})
 _SETTINGS: Final = re.compile(r'"type":"(?:turn_context|thread_settings_applied)"')
@@ -62,7 +65,9 @@ def in_process(home: Path, pid: int) -> list[Session]:
     if process is None:
         return []
     if serves_editor(process):
-        used = (each for each in _standalone(home, [process]) if transcript(home, each.session_id))
+        used = (
+            candidate for candidate in _standalone(home, [process]) if transcript(home, candidate.session_id)
+        )
         return [replace(session, place="editor") for session in used]
     return list(_of_home(home, [process])) if is_terminal(process) else []
 
@@ -90,7 +95,8 @@ def _of_home(home: Path, terminals: list[psutil.Process]) -> Iterable[Session]:
     pids = {session.pid for session in served}
     standalone = _standalone(home, [terminal for terminal in terminals if terminal.pid not in pids])
     opened = sorted([*served, *standalone], key=lambda session: opened_at(home, session.session_id))
-    return {session.pid: session for session in opened}.values()
+    latest_by_pid = {session.pid: session for session in opened}
+    return latest_by_pid.values()
 
 
 def _served(home: Path, terminals: list[psutil.Process]) -> Iterator[Session]:
@@ -142,13 +148,13 @@ def _terminal(port: int | None, thread: Thread, terminals: Iterable[psutil.Proce
 
 
 def _session(home: Path, terminal: psutil.Process, thread_id: str, **metadata: Any) -> Iterator[Session]:
-    since = started(terminal.pid)
-    if since is not None:  # The process may have just exited.
+    process_start = started(terminal.pid)
+    if process_start is not None:  # The process may have just exited.
         yield Session(
             program=PROGRAM,
             session_id=thread_id,
             pid=terminal.pid,
-            started=since,
+            started=process_start,
             home=str(home),
             executable=running_programs.executable(terminal),
             **metadata,
@@ -191,20 +197,22 @@ def recorded_status(home: Path, thread_id: str, since: float = 0) -> Status:
     # The end of a turn is always near the end of the transcript, but the start of a long turn is not.
     if not events:
         return "busy"
-    return "idle" if events[-1][1] != "task_started" or _predates(events[-1].string, since) else "busy"
+    last = events[-1]
+    is_in_turn = last[1] == "task_started" and not _predates(last.string, since)
+    return "busy" if is_in_turn else "idle"
 
 
 def is_read_only(home: Path, thread_id: str) -> bool:
     """Return True if a Codex conversation is in plan mode, or if its sandbox allows no writes."""
     path = transcript(home, thread_id)
-    settings = table({})
+    settings: dict[str, Any] = {}
     for entry in matching_entries(path, _SETTINGS) if path else ():
         payload = table(entry, "payload")
         settings = (
             payload if entry.get("type") == "turn_context" else table(payload, "thread_settings") or settings
         )
     files = table(settings, "permission_profile", "file_system")
-    may_write = any(table(each).get("access") == "write" for each in files.get("entries", ()))
+    may_write = any(table(rule).get("access") == "write" for rule in files.get("entries", ()))
     is_confined = files.get("type") == "restricted" and not may_write
     return is_confined or table(settings, "collaboration_mode").get("mode") == "plan"
 
@@ -289,10 +297,10 @@ async def taken(session: Session, message_ids: Iterable[str]) -> set[str]:
     function also tries to resume that queue.
     """
     wanted = set(message_ids)
-    found = await asyncio.to_thread(_delivered, session, wanted)
-    if session.address and wanted - found:
-        await _release_held(session, wanted - found)
-    return found
+    received = await asyncio.to_thread(_delivered, session, wanted)
+    if session.address and wanted - received:
+        await _start_stuck_prompt(session, wanted - received)
+    return received
 
 
 def _delivered(session: Session, message_ids: set[str]) -> set[str]:
@@ -300,20 +308,20 @@ def _delivered(session: Session, message_ids: set[str]) -> set[str]:
     return set() if path is None else message_ids.intersection(delivered_ids(path))
 
 
-async def _release_held(session: Session, message_ids: set[str]) -> None:
+async def _start_stuck_prompt(session: Session, message_ids: set[str]) -> None:
     """Make Codex process a wake-up prompt that is stuck in Codex's own message queue.
 
     When the agent is interrupted, Codex pauses that queue until the user sends a message. If the queue also
     contains the user's own messages, this function leaves it paused.
     """
-    held = await asyncio.to_thread(_held, session, message_ids)
+    held = await asyncio.to_thread(_stuck_prompt, session, message_ids)
     if held is not None:
         await asyncio.sleep(HELD_SECONDS)
-        if await asyncio.to_thread(_held, session, message_ids) == held:
+        if await asyncio.to_thread(_stuck_prompt, session, message_ids) == held:
             await asyncio.to_thread(_start, session, held)
 
 
-def _held(session: Session, message_ids: set[str]) -> str | None:
+def _stuck_prompt(session: Session, message_ids: set[str]) -> str | None:
     """Find a wake-up prompt that is stuck at the front of an idle Codex session's input queue.
 
     Return Codex's id for the prompt, or None if none of `message_ids` is stuck. Also return None if the queue
@@ -322,8 +330,8 @@ def _held(session: Session, message_ids: set[str]) -> str | None:
     with suppress(ServerError), connected(Path(session.home)) as server:
         if server.thread(session.session_id).session_status == "idle":
             waiting = server.queue(session.session_id)
-            ids = [mentioned(item.text) for item in waiting]
-            if all(ids) and ids and message_ids.intersection(ids[0]):
+            wake_ids = [mentioned(item.text) for item in waiting]  # Empty for a message from the user.
+            if all(wake_ids) and wake_ids and message_ids.intersection(wake_ids[0]):
                 return waiting[0].id
     return None
 

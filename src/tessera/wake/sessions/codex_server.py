@@ -2,6 +2,8 @@
 
 There is one server per configuration directory. It uses JSON-RPC over WebSocket on a Unix socket. `codex
 app-server generate-json-schema` generates the protocol's schema.
+
+Codex calls a conversation a thread. Each has a queue of messages that wait for the current turn to end.
 """
 
 from __future__ import annotations
@@ -152,7 +154,7 @@ class Server:
 
     def _tool_server(self, thread_id: str, name: str) -> _Tools | None:
         try:
-            found = self._list(
+            servers = self._list(
                 "mcpServerStatus/list",
                 list[_Tools],
                 threadId=thread_id,
@@ -161,7 +163,7 @@ class Server:
             )
         except RpcError:
             return None
-        return next((item for item in found if item.name == name), None)
+        return next((item for item in servers if item.name == name), None)
 
     def queue(self, thread_id: str) -> list[Queued]:
         """Return a conversation's queued messages, in order."""
@@ -193,14 +195,14 @@ class Server:
     def _call(self, method: str, **params: Any) -> Any:
         from websockets.exceptions import WebSocketException
 
-        number = next(self._ids)
-        self._send({"id": number, "method": method, "params": params})
+        request_id = next(self._ids)
+        self._send({"id": request_id, "method": method, "params": params})
         while True:  # Skip broadcast notifications.
             try:
                 value = msgspec.json.decode(self._connection.recv(timeout=SOCKET_SECONDS_MAX))
             except (OSError, WebSocketException, msgspec.DecodeError) as error:
                 raise ServerError(f"{method}: {type(error).__name__}") from error
-            if isinstance(value, dict) and value.get("id") == number and "method" not in value:
+            if isinstance(value, dict) and value.get("id") == request_id and "method" not in value:
                 if "result" in value:
                     return value["result"]
                 raise RpcError(f"{method}: {value.get('error')}")

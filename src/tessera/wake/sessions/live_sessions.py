@@ -2,7 +2,8 @@
 
 Sessions are found through the agent programs' configuration directories, and matched to a repository by their
 working directory. Each session is then registered, unless the user has already registered its terminal.
-A session that has joined a queue announces itself, so it needs no terminal.
+A joined session, one that works on a queue's tasks, announces itself in a file (see `presence.py`), so it is
+found even without a terminal. `home` is an agent program's configuration directory.
 """
 
 from __future__ import annotations
@@ -41,7 +42,8 @@ SCAN_SECONDS_MAX: Final = 1.0  # Maximum time that `scan_briefly` waits for a sc
 Run = Callable[..., Awaitable[Any]]
 # The fields of a session that its endpoint stores as its target.
 _TARGET_FIELDS = ("program", "session_id", "pid", "started", "home", "folder")
-# Nothing is typed after a move to the background, because the terminal may then show any conversation.
+# The values of `Session.trouble` for which prompts go to the session, and are not typed into its terminal.
+# After a move to the background, the terminal may show any conversation.
 _HAS_INBOX = ("", states.IN_BACKGROUND)
 
 
@@ -108,9 +110,9 @@ class LiveSessions:
                 return
             self._scanned_us = now
             found = await asyncio.to_thread(self._find)
-            named = await self._run_blocking(self._with_repositories, found)
-            self._found = {entry.session.name: entry for entry in named}
-            self._endpoints = await self._run(bind, named)
+            with_repos = await self._run_blocking(self._with_repositories, found)
+            self._found = {entry.session.name: entry for entry in with_repos}
+            self._endpoints = await self._run(bind, with_repos)
 
     async def scan_briefly(self, age_us: int) -> None:
         """Start a scan for sessions and wait for it briefly. A slow scan finishes in the background.
@@ -142,8 +144,8 @@ class LiveSessions:
     async def refreshed(self, session: Session) -> Session | None:
         """Return a session's current state, or None if it has ended."""
         program = self.programs[session.program]
-        found = await asyncio.to_thread(program.in_process, Path(session.home), session.pid)
-        current = next((entry for entry in found if entry.name == session.name), None)
+        sessions = await asyncio.to_thread(program.in_process, Path(session.home), session.pid)
+        current = next((entry for entry in sessions if entry.name == session.name), None)
         return current and replace(current, conversation=session.conversation)
 
     def troubles(self, repo: str) -> str:
@@ -178,11 +180,14 @@ class LiveSessions:
         for name, program in self.programs.items():
             try:
                 homes = homes_of(name, program, os.environ) | self._reported_homes[name]
-                found = program.find(sorted(homes)) if homes else []
-                joined = list(self._joined(name, found)) if homes else []
+                discovered = program.find(sorted(homes)) if homes else []
+                joined = list(self._joined(name, discovered)) if homes else []
+                # Drop the entry that a joined session left in its terminal when it moved to the background.
                 moved = {(session.moved_from, states.IN_BACKGROUND) for session in joined}
-                found = [session for session in found if (session.session_id, session.trouble) not in moved]
-                sessions |= {session.name: session for session in found + joined}
+                discovered = [
+                    session for session in discovered if (session.session_id, session.trouble) not in moved
+                ]
+                sessions |= {session.name: session for session in discovered + joined}
             except Exception:  # Keep discovering the other programs' sessions.
                 log.exception("failed to discover %s sessions", name)
         return [
@@ -221,8 +226,8 @@ class _Binding(NamedTuple):
 
     endpoint: EndpointRow
     before: EndpointRow | None  # The stored row, or None for a new endpoint.
-    ending: list[EndpointRow]
-    moving: list[MessageRow]
+    ending: list[EndpointRow]  # The endpoints that it replaces.
+    moving: list[MessageRow]  # Their prompts, which are redirected to it.
 
 
 def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
@@ -239,44 +244,44 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
     found = sorted(found, key=lambda entry: len(entry.ancestry))
     names = {entry.session.name for entry in found}
     rows: list[EndpointRow] = tx.all("open_endpoints")
-    attached = [row for row in rows if row.kind != states.FOUND_KIND]
+    user_registered = [row for row in rows if row.kind != states.FOUND_KIND]
     discovered = [row for row in rows if row.kind == states.FOUND_KIND]
     ended: list[EndpointRow] = tx.all("ended_with_wakes")
-    bound: dict[str, str] = {}
+    endpoint_ids: dict[str, str] = {}
     bindings: list[_Binding] = []
     for entry in found:
         session = entry.session
-        earlier = [
+        previous_endpoints = [
             row
             for row in discovered
             if row.name == session.name or (row.name not in names and _continues(session, row))
         ]
-        left = [row for row in ended if row.name == session.name]
-        terminal = _terminal(entry, attached)
+        ended_endpoints = [row for row in ended if row.name == session.name]
+        terminal = _terminal(entry, user_registered)
         if terminal is not None:
             takes_messages = session.trouble in _HAS_INBOX and _may_take_messages(terminal, session)
-            if takes_messages and terminal.endpoint_id not in bound.values():
-                bound[session.name] = terminal.endpoint_id
-                earlier += left
-            binding = _plan_binding(tx, session, terminal, terminal, earlier)
+            if takes_messages and terminal.endpoint_id not in endpoint_ids.values():
+                endpoint_ids[session.name] = terminal.endpoint_id
+                previous_endpoints += ended_endpoints
+            binding = _plan_binding(tx, session, terminal, terminal, previous_endpoints)
         elif session.trouble or entry.repo is None:
             continue
         else:
-            same = next((row for row in earlier if _is_process(row, session)), None)
-            if same is not None and same.repo_names != [entry.repo]:
-                same = None
-            if same is None:
+            reusable = next((row for row in previous_endpoints if _is_process(row, session)), None)
+            if reusable is not None and reusable.repo_names != [entry.repo]:
+                reusable = None
+            if reusable is None:
                 last: EndpointRow | None = tx.one("endpoint_last_named", name=session.name)
                 if last is not None and last.state == states.DETACHED and _is_process(last, session):
                     continue
-            endpoint = _endpoint_row(tx, session, entry.repo, same)
-            bound[session.name] = endpoint.endpoint_id
-            binding = _plan_binding(tx, session, endpoint, same, earlier + left)
-        discovered = [row for row in discovered if row not in earlier]
+            endpoint = _endpoint_row(tx, session, entry.repo, reusable)
+            endpoint_ids[session.name] = endpoint.endpoint_id
+            binding = _plan_binding(tx, session, endpoint, reusable, previous_endpoints + ended_endpoints)
+        discovered = [row for row in discovered if row not in previous_endpoints]
         bindings.append(binding)
     for binding in bindings:
         _save_binding(tx, binding)
-    return bound
+    return endpoint_ids
 
 
 def _terminal(found: Found, attached: list[EndpointRow]) -> EndpointRow | None:
@@ -306,7 +311,7 @@ def _may_take_messages(terminal: EndpointRow, session: Session) -> bool:
 
 
 def _continues(session: Session, row: EndpointRow) -> bool:
-    """Return True if a session takes the place of an endpoint's, which was cleared or has moved."""
+    """Return True if `session` replaces the session of `row`, after `/clear` or a move to the background."""
     if row.name == f"{session.program} {session.moved_from}":
         return True
     return session.place != "editor" and _is_process(row, session)

@@ -1,14 +1,14 @@
-"""Sessions of the opencode agent program, which are reached through a terminal's own HTTP server.
+"""Find running opencode sessions, and send them wakes (prompts) through each terminal's own HTTP server.
 
 Version 1 runs one with `--port`, and version 2 with `--standalone`. Otherwise, terminals of version 2 share a
-background server, which does not say whose conversation is whose.
+background server, which does not report which terminal has which conversation.
 
 The server (see `/doc` or `/openapi.json`) lists all conversations in the working directory, but does not say
 which one is on screen. A session therefore represents one opencode process, not a conversation.
 
 A wake-up prompt goes to the conversation used most recently since the process started. If none has been used,
-the prompt starts a new conversation and opencode switches to it. A joined session reports its conversation
-itself, so that several can work in one directory.
+the prompt starts a new conversation and opencode switches to it. A session that works on a queue's tasks
+reports its conversation itself, so that several can work in one directory.
 
 In version 1, a prompt runs as the default agent unless it names one, so a wake names the agent that the user
 last used. In version 2, a conversation keeps its agent. No request makes its terminal show a conversation, so
@@ -51,15 +51,21 @@ LAST_USED: Final = 5  # Recent conversations to search for a wake.
 CONVERSATIONS_MAX: Final = 100  # Recent conversations to search for a running turn.
 MESSAGES: Final = 50  # Recent messages to search in each conversation.
 INTERRUPTED: Final = "MessageAbortedError"
-_CONTINUES: Final = frozenset({"-c", "--continue"})
-_NAMES: Final = frozenset({"-s", "--session"})
+_CONTINUE_FLAGS: Final = frozenset({"-c", "--continue"})
+_SESSION_FLAGS: Final = frozenset({"-s", "--session"})
 _UNKNOWN: Final[Status] = "unknown"
-_NO_TERMINAL: Final = frozenset(
+_NON_INTERACTIVE_COMMANDS: Final = frozenset(
     {"acp", "agent", "attach", "auth", "completion", "db", "debug", "export", "github", "import", "mcp",
      "models", "plug", "plugin", "pr", "providers", "run", "serve", "session", "stats", "uninstall",
      "upgrade", "web", "--version"}
 )  # fmt: skip
-_COMMANDS_OF_VERSION_2: Final = ("api", "pair", "reload", "service", "update")  # in version 1, directories
+_COMMANDS_OF_VERSION_2: Final = (
+    "api",
+    "pair",
+    "reload",
+    "service",
+    "update",
+)  # version 1 takes them for paths
 SERVER_KEY: Final = "OPENCODE_SERVER_PASSWORD"  # Defined by opencode for servers and clients.
 _T = TypeVar("_T")
 
@@ -118,12 +124,12 @@ def find(homes: Iterable[Path]) -> list[Session]:
     Non-interactive subcommands such as `opencode run` are skipped.
     """
     wanted = set(homes)
-    found = []
+    sessions = []
     for process in running_programs.processes(PROGRAM):
         home = home_of(running_programs.environment(process))
         if home in wanted:
-            found += _of_process(home, process)
-    return found
+            sessions += _of_process(home, process)
+    return sessions
 
 
 def in_process(home: Path, pid: int) -> list[Session]:
@@ -134,22 +140,22 @@ def in_process(home: Path, pid: int) -> list[Session]:
 
 def _of_process(home: Path, process: psutil.Process) -> list[Session]:
     words = running_programs.words(process)
-    is_terminal = words and _NO_TERMINAL.isdisjoint(words[1:3])
-    since = started(process.pid)
-    if not is_terminal or since is None:
+    is_terminal = words and _NON_INTERACTIVE_COMMANDS.isdisjoint(words[1:3])
+    process_start = started(process.pid)
+    if not is_terminal or process_start is None:
         return []
-    session = _session(process, since, home)
+    session = _session(process, process_start, home)
     is_command = is_version_2(session) and any(word in _COMMANDS_OF_VERSION_2 for word in words[1:2])
     return [] if is_command else [session]
 
 
-def _session(process: psutil.Process, since: str, home: Path) -> Session:
+def _session(process: psutil.Process, process_start: str, home: Path) -> Session:
     port = next(iter(running_programs.ports(process)), None)
     session = Session(
         program=PROGRAM,
-        session_id=f"{process.pid}-{since}",
+        session_id=f"{process.pid}-{process_start}",
         pid=process.pid,
-        started=since,
+        started=process_start,
         folder=running_programs.folder(process),
         home=str(home),
         address="" if port is None else f"http://127.0.0.1:{port}",
@@ -157,17 +163,19 @@ def _session(process: psutil.Process, since: str, home: Path) -> Session:
     )
     if "--standalone" in running_programs.words(process):
         try:
-            session = replace(session, address=standalone_server(process.pid, since)[0], version="2")
+            session = replace(session, address=standalone_server(process.pid, process_start)[0], version="2")
         except NoServer:
             return replace(session, trouble="no_inbox")
     elif port is None:
         session = replace(session, version=running_programs.version(process, PROGRAM))
         return replace(session, trouble="not_standalone" if is_version_2(session) else "no_port")
-    health, where = ("/api/info", "/api/location") if is_version_2(session) else ("/global/health", "/path")
+    health_path, location_path = (
+        ("/api/info", "/api/location") if is_version_2(session) else ("/global/health", "/path")
+    )
     with suppress(RequestError):  # A busy machine may time out.
         try:
-            version = request(session, health, _Health).version
-            folder = request(session, where, _Where).directory
+            version = request(session, health_path, _Health).version
+            folder = request(session, location_path, _Where).directory
             return replace(session, version=version, folder=folder, status=_status(session))
         except StatusError as error:
             return replace(session, trouble="no_password" if error.status == 401 else "no_inbox")
@@ -206,7 +214,11 @@ def working_conversations(session: Session, *just_started: str) -> list[str]:
     """
     with suppress(RequestError):
         if busy := _busy(session).union(just_started):
-            return [each.id for each in _conversations(session, CONVERSATIONS_MAX) if each.id in busy]
+            return [
+                conversation.id
+                for conversation in _conversations(session, CONVERSATIONS_MAX)
+                if conversation.id in busy
+            ]
     return []
 
 
@@ -214,10 +226,10 @@ def resumed_conversation(session: Session, argv: list[str]) -> str | None:
     """Return the id of the conversation that a command line resumes, "" if none, or None if not yet known."""
     if "--fork" in argv:
         return ""
-    if _CONTINUES.isdisjoint(argv):
-        return _value_of(_NAMES, argv) or ""
+    if _CONTINUE_FLAGS.isdisjoint(argv):
+        return _value_of(_SESSION_FLAGS, argv) or ""
     with suppress(RequestError):
-        return next((each.id for each in _conversations(session, 1)), "")
+        return next((conversation.id for conversation in _conversations(session, count=1)), "")
     return None
 
 
@@ -239,7 +251,7 @@ def _prompt(session: Session, text: str) -> Result:
                 return Result(states.NOT_READY, "no_conversation")
             return _submit(session, f"/api/session/{current}/prompt", {"text": text})
         agent = _agent(session, current)
-        conversation = current or request(session, "/session", _Conversation, {}).id
+        conversation = current or request(session, "/session", _Conversation, body={}).id
     except (RequestError, *PROCESS_ERRORS):
         return Result(states.NOT_READY, "no_inbox")
     prompt = {"parts": [{"type": "text", "text": text}], **({"agent": agent} if agent else {})}
@@ -273,10 +285,10 @@ def _current_conversation(session: Session) -> str | None:
         return session.conversation if session.conversation and _exists(session) else None
     process = psutil.Process(session.pid)
     argv = running_programs.words(process)
-    last = next(iter(_conversations(session, 1)), None)
-    if last is not None and (last.time.updated >= process.create_time() * 1_000 or _CONTINUES & {*argv}):
+    last = next(iter(_conversations(session, count=1)), None)
+    if last is not None and (last.time.updated >= process.create_time() * 1_000 or _CONTINUE_FLAGS & {*argv}):
         return last.id
-    return _value_of(_NAMES, argv)
+    return _value_of(_SESSION_FLAGS, argv)
 
 
 def _agent(session: Session, conversation: str | None) -> str | None:
@@ -289,7 +301,7 @@ def _agent(session: Session, conversation: str | None) -> str | None:
     if conversation and (prompt := _last_prompt(session, conversation)):
         is_since_start = prompt.time.created >= process.create_time() * 1_000
         choices.insert(0 if is_since_start else 1, prompt.agent)
-    known = {each.name for each in request(session, "/agent", list[_Agent]) if each.mode != "subagent"}
+    known = {agent.name for agent in request(session, "/agent", list[_Agent]) if agent.mode != "subagent"}
     return next((name for name in choices if name in known), None)
 
 
@@ -304,7 +316,7 @@ def is_planning(session: Session, conversation: str) -> bool:
 
 
 def stop(session: Session, conversation: str) -> tuple[str | None, float]:
-    """Return "interrupted", "limited" or "planning" if that is recorded for a conversation without a turn.
+    """Return why an idle conversation stopped: "interrupted", "limited" (usage limit), "planning" or None.
 
     The second value is the time of the last record, in milliseconds since the epoch.
     """
@@ -315,12 +327,12 @@ def stop(session: Session, conversation: str) -> tuple[str | None, float]:
                 return "interrupted", at_ms
             if is_limit(error.get("type")) or is_limit(table(error, "data").get("statusCode")):
                 return "limited", at_ms
-            return "planning" if is_planning(session, conversation) else None, at_ms
+            return ("planning" if is_planning(session, conversation) else None), at_ms
     return None, 0
 
 
 def _last_error(session: Session, conversation: str) -> tuple[dict[str, Any], float]:
-    """Return the error, or `{}`, and the time of the last turn. An interrupt is as in version 1."""
+    """Return the last turn's error, or `{}`, and its time. An interrupt gets the name `INTERRUPTED`."""
     if is_version_2(session):
         ends = request_data(
             session, f"/api/session/{conversation}/message?type=idle&limit=1", list[dict[str, Any]]
@@ -334,13 +346,14 @@ def _last_error(session: Session, conversation: str) -> tuple[dict[str, Any], fl
 
 def _last_prompt(session: Session, conversation: str) -> _Author | None:
     path = f"/session/{conversation}/message"
-    last = next((each.info for each in request(session, f"{path}?limit=1", list[_Message])), None)
+    last = next((message.info for message in request(session, f"{path}?limit=1", list[_Message])), None)
     if last and last.prompt_id:  # A reply may be from another agent, such as the one that summarizes.
         return request(session, f"{path}/{last.prompt_id}", _Message).info
     return last
 
 
 def _value_of(option: Container[str], argv: list[str]) -> str | None:
+    """Return the value that follows any of the flags in `option`, as `--flag VALUE` or `--flag=VALUE`."""
     words = [part for word in argv for part in word.split("=", 1)]
     return next((after for word, after in pairwise(words) if word in option), None)
 
@@ -373,20 +386,22 @@ async def taken(session: Session, message_ids: Iterable[str]) -> set[str]:
 
 
 def _taken(session: Session, message_ids: set[str]) -> set[str]:
-    found: set[str] = set()
+    received: set[str] = set()
     with suppress(RequestError):
         for conversation in _conversations(session, LAST_USED):
             for text in _prompts(session, conversation.id):
-                found |= message_ids.intersection(mentioned(text))
-    return found
+                received |= message_ids.intersection(mentioned(text))
+    return received
 
 
 def _prompts(session: Session, conversation: str) -> list[str]:
     path = f"/session/{conversation}/message?limit={MESSAGES}"
     if is_version_2(session):
-        return [each.text for each in request_data(session, f"/api{path}&type=user", list[_Part])]
+        return [message.text for message in request_data(session, f"/api{path}&type=user", list[_Part])]
     messages = request(session, path, list[_Message])
-    return ["\n".join(part.text for part in each.parts) for each in messages if each.info.role == "user"]
+    return [
+        "\n".join(part.text for part in message.parts) for message in messages if message.info.role == "user"
+    ]
 
 
 def last_messages(session: Session) -> tuple[Status, list[Any]]:

@@ -27,7 +27,7 @@ from tessera.core.system.processes import PROCESS_ERRORS, open_paths
 from tessera.wake.limits import HOOK_SECONDS_MAX
 from tessera.wake.processes import program_name
 
-# Set it to a `listing`, so that the calls of `processes` in the current context do not each make their own.
+# A cached result of `listing()`, which is slow. If a caller sets it, `processes` uses it in that context.
 shared_listing: ContextVar[list[tuple[psutil.Process, set[str]]]] = ContextVar("shared_listing")
 _INIT_PID: Final = 1
 
@@ -95,14 +95,14 @@ def _ports(process: psutil.Process) -> tuple[int, ...]:
     agent may still be starting up. A reused PID does not match an old entry, because psutil also compares
     process start times.
     """
-    found = tuple(
+    listening = tuple(
         connection.laddr.port
         for connection in process.net_connections("tcp")
         if connection.status == psutil.CONN_LISTEN
     )
-    if not found:
+    if not listening:
         raise LookupError(process.pid)
-    return found
+    return listening
 
 
 def holders(folder: str, among: Iterable[psutil.Process]) -> dict[str, psutil.Process]:
@@ -110,14 +110,14 @@ def holders(folder: str, among: Iterable[psutil.Process]) -> dict[str, psutil.Pr
 
     Only the processes in `among` are checked.
     """
-    found = {}
+    by_name = {}
     for process in among:
         with suppress(*PROCESS_ERRORS):
             for path in open_paths(process):
                 parent, _, name = path.rpartition("/")
                 if parent == folder:
-                    found[name] = process
-    return found
+                    by_name[name] = process
+    return by_name
 
 
 def name_of(process: psutil.Process) -> str:
@@ -158,8 +158,8 @@ def version(process: psutil.Process, program: str) -> str:
         output = subprocess.check_output(  # noqa: S603 - the agent's own executable
             [path, "--version"], stdin=subprocess.DEVNULL, timeout=HOOK_SECONDS_MAX
         )
-        if found := re.search(rb"\d+(\.\d+)+", output):
-            return found[0].decode()
+        if match := re.search(rb"\d+(\.\d+)+", output):
+            return match[0].decode()
     return ""
 
 
@@ -243,5 +243,5 @@ def _is_restricted(pid: int) -> bool:
 def _status(pid: int, field: str) -> int:
     """Return a number from a process's status, or 0 if the kernel is too old to report it."""
     status = Path(f"/proc/{pid}/status").read_bytes().decode(errors="replace")
-    found = re.search(rf"\n{field}:\t(\d+)\n", status)
-    return int(found[1]) if found else 0
+    match = re.search(rf"\n{field}:\t(\d+)\n", status)
+    return int(match[1]) if match else 0

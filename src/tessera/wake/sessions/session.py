@@ -32,9 +32,9 @@ class Session:
     executable: str = ""  # The program's path, for delivery by command.
     version: str = ""  # The program's version, if known.
     trouble: str = ""  # A `delay_reasons` code if it cannot receive messages and so has no endpoint.
-    place: Place = "terminal"  # An editor's process has several sessions at once.
+    place: Place = "terminal"  # Where it runs. An editor's process can have several sessions.
     moved_from: str = ""  # The id that the session had before it moved to the background.
-    conversation: str | None = None  # As its MCP server reports it. None unless the session has joined.
+    conversation: str | None = None  # Its id, if the session works on a queue's tasks and so reports it.
     is_mail_only: bool = False  # It gets only the wakes that name it.
 
     @property

@@ -20,12 +20,12 @@ def delivered_ids(path: Path) -> list[str]:
 
     The ids are in order, without duplicates. Entries that only record a message being queued are ignored.
     """
-    found: dict[str, None] = {}
+    ordered_ids: dict[str, None] = {}
     for line in last_lines(path):
         ids = mentioned(line)
         if ids and _kind(line) != "queue-operation":
-            found |= dict.fromkeys(ids)
-    return list(found)
+            ordered_ids |= dict.fromkeys(ids)
+    return list(ordered_ids)
 
 
 def last_lines(path: Path) -> Iterator[str]:
@@ -46,7 +46,7 @@ def _kind(line: str) -> str | None:
 
 
 def matching_entries(path: Path, pattern: re.Pattern[str]) -> Iterator[dict[str, Any]]:
-    """Yield the complete entries that match a pattern. A long turn's mode is far from the end of the file."""
+    """Yield the complete entries that match a pattern. Unlike `last_lines`, this reads the whole file."""
     with suppress(OSError), path.open(encoding="utf-8", errors="replace") as file:
         for line in filter(pattern.search, file):
             with suppress(ValueError, RecursionError):

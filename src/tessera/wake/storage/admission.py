@@ -1,7 +1,9 @@
 """The `send` and `retry` operations, which queue prompts that wake up idle agents.
 
 Each prompt is addressed to one running agent session. Sending again with the same idempotency key creates no
-second prompt. If the session has ended, either operation can redirect the existing prompt to another session.
+second prompt. If the session has ended, either operation can redirect (rebind) the prompt to another one.
+
+In the code, a prompt is a `MessageRow`, and a session that is registered to receive prompts is an endpoint.
 """
 
 from __future__ import annotations
@@ -273,11 +275,11 @@ def _duplicate_response(tx: Transaction, row: MessageRow, request: Send, metadat
     }
     differs = [
         name
-        for name, given, stored in (
+        for name, requested, stored in (
             ("metadata", metadata, row.metadata),
             ("correlation_id", request.correlation_id, row.correlation_id),
         )
-        if given != stored
+        if requested != stored
     ]
     return response | ({"differs": differs} if differs else {})
 

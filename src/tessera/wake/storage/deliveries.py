@@ -2,6 +2,9 @@
 
 Each runs in one transaction. A delivery is leased before anything is written to the agent's session, and its
 result is stored afterwards. A crash in between therefore appears as an expired lease.
+
+A `MessageRow` is one prompt, and an endpoint is the agent session that it is addressed to. An attempt has
+three phases: `claimed`, `typing` (text may have been sent) and `typed` (Enter may have been pressed).
 """
 
 from __future__ import annotations
@@ -49,7 +52,8 @@ def change(tx: Transaction, before: MessageRow, after: MessageRow, event: str, *
     """Save a wake-up prompt's new state and log an event, asserting that the change is allowed."""
     assert event in states.DELIVERY[before.state, after.state], (before.state, after.state, event)
     tx.save("save_message", after)
-    # After a session has ended, its sender can no longer withdraw the text of a task that is erased.
+    # Drop task text once it is no longer needed, or when the prompt moves to another session. Its sender has
+    # then ended, and could not withdraw the text if the task were erased.
     if event == "rebound" or after.state not in (states.PENDING, states.AWAITING_ACK):
         tx.task_texts.release(after.message_id)
     tx.event(event, after.message_id, after.endpoint_id, json_text({"state": after.state, **data}))
@@ -77,7 +81,7 @@ def defer(tx: Transaction, message_id: str, reason: str) -> None:
         lease_id = tx.runtime.new_id("l_")
         leased = transitions.claimed(after, tx.now, lease_id)
         tx.runtime.crash_point("wake.defer.read")
-        _begin(tx, row, leased)
+        _begin_attempt(tx, row, leased)
         _fail(tx, leased, "not_ready", reason)
         tx.runtime.crash_point("wake.defer.written")
     elif after is not row:
@@ -87,9 +91,9 @@ def defer(tx: Transaction, message_id: str, reason: str) -> None:
 def claim(tx: Transaction, message_id: str) -> Delivery | None:
     """Lease a wake-up prompt for one delivery attempt, or return None if it is not available."""
     row = message(tx, message_id)
-    busy = tx.one("leased_on", endpoint_id=row.endpoint_id)
-    due = row.next_attempt_at is not None and row.next_attempt_at <= tx.now
-    if row.state != states.PENDING or row.lease_id is not None or busy is not None or not due:
+    other_leased = tx.one("leased_on", endpoint_id=row.endpoint_id)
+    is_due = row.next_attempt_at is not None and row.next_attempt_at <= tx.now
+    if row.state != states.PENDING or row.lease_id is not None or other_leased is not None or not is_due:
         return None
     tried = [
         attempt
@@ -99,7 +103,7 @@ def claim(tx: Transaction, message_id: str) -> Delivery | None:
     lease_id = tx.runtime.new_id("l_")
     after = transitions.claimed(row, tx.now, lease_id)
     tx.runtime.crash_point("wake.claim.read")
-    _begin(tx, row, after)
+    _begin_attempt(tx, row, after)
     tx.runtime.crash_point("wake.claim.written")
     return Delivery(
         message=tx.task_texts.for_delivery(after),
@@ -123,7 +127,7 @@ def _was_cut_off(attempt: AttemptRow) -> bool:
     return attempt.phase == "typing" and attempt.outcome == "lease_expired"
 
 
-def _begin(tx: Transaction, before: MessageRow, leased: MessageRow) -> None:
+def _begin_attempt(tx: Transaction, before: MessageRow, leased: MessageRow) -> None:
     tx.write(
         "add_attempt",
         message_id=leased.message_id,
@@ -135,7 +139,7 @@ def _begin(tx: Transaction, before: MessageRow, leased: MessageRow) -> None:
     change(tx, before, leased, "claimed", attempt=leased.total_attempts)
 
 
-def _end(tx: Transaction, row: MessageRow, outcome: str, reason: str | None) -> None:
+def _end_attempt(tx: Transaction, row: MessageRow, outcome: str, reason: str | None) -> None:
     ids = {"message_id": row.message_id, "lease_id": row.lease_id}
     tx.write("end_attempt", **ids, now=tx.now, outcome=outcome, reason=reason)
 
@@ -167,7 +171,7 @@ def report(tx: Transaction, message_id: str, lease_id: str, outcome: str, reason
     tx.runtime.crash_point("wake.report.read")
     if outcome == states.WRITTEN:
         after = transitions.written(row, tx.now)
-        _end(tx, row, outcome, reason)
+        _end_attempt(tx, row, outcome, reason)
         change(tx, row, after, after.state)
     else:
         after = _fail(tx, row, outcome, reason or outcome)
@@ -190,7 +194,7 @@ def put_back(tx: Transaction, message_id: str, lease_id: str, reason: str) -> No
 def _fail(tx: Transaction, row: MessageRow, outcome: str, reason: str) -> MessageRow:
     """Record that the current attempt to deliver a wake-up prompt has failed."""
     reason = reason[:REASON_CHARS_MAX]
-    _end(tx, row, outcome, reason)
+    _end_attempt(tx, row, outcome, reason)
     return change(tx, row, transitions.failed(row, tx.now, reason), "attempt_failed", reason=reason)
 
 
@@ -202,8 +206,10 @@ def withdraw(tx: Transaction, request: GetMessage) -> dict[str, Any]:
     row = queries.selected(tx, request)
     endpoint = endpoint_registry.endpoint(tx, row.endpoint_id)
     is_terminal = endpoint.kind in ("tmux", "pty") and endpoint.state not in states.ENDED
-    last = tx.all("attempts", message_id=row.message_id)[-1:]
-    is_partial = is_terminal and any(each.outcome in (states.STAGED, "lease_expired") for each in last)
+    last_attempt = tx.all("attempts", message_id=row.message_id)[-1:]
+    is_partial = is_terminal and any(
+        attempt.outcome in (states.STAGED, "lease_expired") for attempt in last_attempt
+    )
     if row.state in (states.PENDING, states.AWAITING_ACK) and row.lease_id is None and not is_partial:
         row = change(tx, row, transitions.withdrawn(row, tx.now), states.WITHDRAWN)
     is_withdrawn = (row.state, row.last_failure_reason) == (states.FAILED, states.WITHDRAWN)
@@ -253,7 +259,7 @@ def _acknowledge(
         return response | {"already": True, "late": False, "was": row.state}
     tx.runtime.crash_point("wake.ack.read")
     if row.lease_id is not None:
-        _end(tx, row, "acknowledged", None)
+        _end_attempt(tx, row, "acknowledged", None)
     after = transitions.acknowledged(row, tx.now, source, by, note)
     late = bool(after.ack_late)
     change(tx, row, after, "acknowledged", source=source, late=late, was=row.state)
@@ -288,7 +294,7 @@ def hook_activity(tx: Transaction, request: HookActivity) -> dict[str, Any]:
         ),
     )
     for row in wakes:
-        _acknowledge(tx, row, "hook", endpoint.harness, None)
+        _acknowledge(tx, row, source="hook", by=endpoint.harness, note=None)
     return {"acknowledged": [row.message_id for row in wakes]}
 
 
@@ -296,4 +302,5 @@ def _is_for(tx: Transaction, row: MessageRow, endpoint: EndpointRow) -> bool:
     if row.endpoint_id == endpoint.endpoint_id:
         return True
     other: EndpointRow = tx.one("endpoint", endpoint_id=row.endpoint_id)
+    # `endpoint_registry.register` and `live_sessions.bind` write this reason.
     return other.state == states.REPLACED and other.reason == f"replaced by {endpoint.endpoint_id}"

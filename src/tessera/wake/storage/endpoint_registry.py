@@ -1,4 +1,9 @@
-"""Store operations on endpoints: the agent sessions registered to receive wake-up prompts."""
+"""Store operations on endpoints: the agent sessions registered to receive wake-up prompts.
+
+An endpoint is `live`, `stale` (unreachable, but it may return) or ended. Its resume token is the secret with
+which its process authenticates later requests. `tx.one`, `tx.all` and `tx.save` run the named statements of
+`statements.sql`.
+"""
 
 from __future__ import annotations
 
@@ -91,10 +96,11 @@ def set_alias(tx: Transaction, request: Alias) -> dict[str, Any]:
 
 def change(tx: Transaction, before: EndpointRow, state: str, reason: str | None) -> EndpointRow:
     """Set the state of an endpoint (registered agent session), and log the change as an event."""
+    # Raises `KeyError` if the transition is not allowed.
     (event,) = states.ENDPOINT[before.state, state]
-    away = None if state == states.LIVE else before.away_since or tx.now
+    away_since = None if state == states.LIVE else before.away_since or tx.now
     after = replace(
-        before, state=state, reason=reason, away_since=away, last_seen=max(tx.now, before.last_seen)
+        before, state=state, reason=reason, away_since=away_since, last_seen=max(tx.now, before.last_seen)
     )
     tx.save("save_endpoint", after)
     tx.event(event, None, before.endpoint_id, json_text({"reason": reason}))
@@ -192,7 +198,7 @@ def _to_json(tx: Transaction, row: EndpointRow) -> dict[str, Any]:
         "endpoint_id": row.endpoint_id,
         "name": row.name,
         "aliases": [
-            each.value for each in tx.all("aliases_of", endpoint_id=row.endpoint_id, repos=row.repos)
+            alias.value for alias in tx.all("aliases_of", endpoint_id=row.endpoint_id, repos=row.repos)
         ],
         "kind": row.kind,
         "harness": row.harness,

@@ -1,4 +1,7 @@
-"""Read-only queries on the message store: receipts, history, statistics and events."""
+"""Read-only queries on the database of wakes, the prompts that are delivered to running agents.
+
+They return a wake's status (its receipt), the history of wakes, statistics and events.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +19,24 @@ from tessera.wake.storage.store import Transaction
 HOUR_MS = 3_600_000
 ROOM_BYTES = LINE_BYTES_MAX - 1_024  # Space for a page's messages, excluding the envelope.
 _ATTEMPT_FIELDS = ("n", "endpoint_id", "phase", "started_at", "ended_at", "outcome", "reason")
-_HIDDEN = ("lease_id", "ack_mode", "ack_timeout_ms", "body", "metadata", "ack_late", "deferred_since")
+_NOT_COPIED_TO_RECEIPT = (
+    "lease_id",
+    "ack_mode",
+    "ack_timeout_ms",
+    "body",
+    "metadata",
+    "ack_late",
+    "deferred_since",
+)
 
 
 def _to_receipt(tx: Transaction, row: MessageRow, *, body: bool) -> dict[str, Any]:
     """Convert a stored wake-up prompt to the JSON object that describes it to clients."""
-    fields = {name: value for name, value in msgspec.structs.asdict(row).items() if name not in _HIDDEN}
+    fields = {
+        name: value
+        for name, value in msgspec.structs.asdict(row).items()
+        if name not in _NOT_COPIED_TO_RECEIPT
+    }
     fields |= {
         "metadata": msgspec.json.decode(row.metadata),
         "ack_late": bool(row.ack_late),
@@ -90,11 +105,11 @@ def history(tx: Transaction, request: History) -> dict[str, Any]:
         states=f",{','.join(request.state)}," if request.state else None,
     )
     page: list[dict[str, Any]] = []
-    room = ROOM_BYTES
+    bytes_left = ROOM_BYTES
     for row in rows[: request.limit]:
         receipt = _to_receipt(tx, row, body=request.include_body)
-        room -= len(msgspec.json.encode(receipt)) + 1
-        if room < 0 and page:
+        bytes_left -= len(msgspec.json.encode(receipt)) + 1
+        if bytes_left < 0 and page:
             break
         page.append(receipt)
     more = len(page) < len(rows)

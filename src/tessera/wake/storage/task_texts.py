@@ -1,8 +1,9 @@
 """Keep the text of tasks out of the wake service's files, where erasing a task could not reach it.
 
-The wakes of an agent's MCP server quote titles, questions and results. Their text is held only in memory,
-until it is delivered. The database and the capture file get a stand-in, with a hash that detects a reused
-idempotency key. If the text is gone, as after a restart, the stand-in says where to read the news.
+The wakes (prompts for running agents) that Tessera's MCP server sends quote titles, questions and results.
+Their text is held only in memory, until it is delivered. The database and the log of accepted wakes get a
+fixed placeholder, `STAND_IN`, with a hash that detects a reused idempotency key. If the text is gone, as
+after a restart, the agent gets the placeholder, which names the tools to call instead.
 """
 
 from __future__ import annotations
@@ -29,7 +30,9 @@ class TaskTexts:
     """The bodies that are not stored, by message id."""
 
     def __init__(self) -> None:
-        self._bodies: dict[str, str] = {}  # empty once it is released
+        self._bodies: dict[
+            str, str
+        ] = {}  # a released body becomes "", which `is_lost` tells from a missing one
 
     def hold(self, client_id: str, message_id: str, body: str) -> str:
         """Return a new wake's `stored_body`, and hold the original if that differs."""
@@ -43,7 +46,7 @@ class TaskTexts:
             self._bodies[message_id] = ""
 
     def for_delivery(self, row: MessageRow) -> MessageRow:
-        """Return a wake with the body that its agent is to get."""
+        """Return a wake with the body to deliver: its original text if that is still held, or the stand-in."""
         if row.client_id != MCP_CLIENT_ID:
             return row
         if body := self._bodies.get(row.message_id):

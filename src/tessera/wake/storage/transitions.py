@@ -169,5 +169,5 @@ def may_rebind_from(endpoint: EndpointRow, now: int) -> bool:
     """
     if endpoint.state in states.ENDED:
         return True
-    away = endpoint.away_since
-    return endpoint.state == states.STALE and away is not None and now - away > TTL_MS
+    away_since = endpoint.away_since
+    return endpoint.state == states.STALE and away_since is not None and now - away_since > TTL_MS

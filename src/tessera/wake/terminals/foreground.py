@@ -51,9 +51,9 @@ _TERMINALS: Final = frozenset({  # These hide the programs that run inside them.
 })  # fmt: skip
 _AGENTS: Final = frozenset({*PROGRAMS, "aider", "amp", "copilot", "goose"})
 _VERSION: Final = re.compile(r"[\d.]+$")  # As in `python3.13`.
-_FOR_SHELLS: Final = re.compile(r"-\w*c|--?[Cc]ommand|-File")  # Options that pass a script.
-_FOR_INTERPRETERS: Final = re.compile(r"-\w*[cemp]|--(?:eval|execute|print)")
-_WITH_VALUE: Final = frozenset(
+_SHELL_SCRIPT_OPTION: Final = re.compile(r"-\w*c|--?[Cc]ommand|-File")  # Options that pass a script.
+_INTERPRETER_SCRIPT_OPTION: Final = re.compile(r"-\w*[cemp]|--(?:eval|execute|print)")
+_OPTIONS_WITH_VALUE: Final = frozenset(
     {"-o", "+o", "-O", "+O", "-W", "-X", "-r", "--rcfile", "--init-file", "--init-command"}
 )
 
@@ -82,26 +82,28 @@ class Process:
 def discipline(terminal: str) -> Discipline:
     """Query a terminal's line discipline, returning the defaults if that fails."""
     try:
-        opened = os.open(terminal, os.O_RDONLY | os.O_NOCTTY | os.O_NONBLOCK)
+        descriptor = os.open(terminal, os.O_RDONLY | os.O_NOCTTY | os.O_NONBLOCK)
     except OSError:
         return Discipline()
     try:
-        flags = termios.tcgetattr(opened)[3]
+        flags = termios.tcgetattr(descriptor)[3]  # The local modes.
         waiting = array.array("i", [0])
-        fcntl.ioctl(opened, termios.FIONREAD, waiting)
-        return Discipline(bool(flags & termios.ICANON), bool(flags & termios.ECHO), waiting[0] > 0)
+        fcntl.ioctl(descriptor, termios.FIONREAD, waiting)
+        return Discipline(
+            cooked=bool(flags & termios.ICANON), echoes=bool(flags & termios.ECHO), unread=waiting[0] > 0
+        )
     except (OSError, termios.error):
         return Discipline()
     finally:
-        os.close(opened)
+        os.close(descriptor)
 
 
 def why_not(terminal: str, *, allow_shell: bool = False) -> str | None:
     """Return why it is unsafe to type into a terminal device, or None if it is safe."""
-    found = set(_reasons(all_processes(), terminal))
+    reasons = set(_reasons(all_processes(), terminal))
     if allow_shell:
-        found -= {SHELL, TERMINAL}
-    return next((reason for reason in REASONS if reason in found), None)
+        reasons -= {SHELL, TERMINAL}
+    return next((reason for reason in REASONS if reason in reasons), None)
 
 
 def _reasons(table: dict[int, Process], terminal: str) -> Iterator[str]:
@@ -120,18 +122,18 @@ def _reasons(table: dict[int, Process], terminal: str) -> Iterator[str]:
     agents = {process.pid for process in front if _is_agent(process)}
     for process in front:
         reason = _reason(process)
-        if reason is not None and _reads(table, process, agents, reason):
+        if reason is not None and _reads_keyboard(table, process, agents, reason):
             yield reason
     if agents:
         return  # Nested terminals only run the agent's own commands.
     pids = {process.pid for process in front}
-    opened = {
+    nested_terminals = {
         process.terminal
         for process in table.values()
         if process.terminal not in (None, terminal)
         and pids & {ancestor.pid for ancestor in _ancestors(table, process)}
     }
-    for nested in filter(None, opened):
+    for nested in filter(None, nested_terminals):
         yield from _reasons(table, nested)
 
 
@@ -147,22 +149,24 @@ def _is_agent(process: Process) -> bool:
     return not _AGENTS.isdisjoint(map(program_name, names))
 
 
-def _reads(table: dict[int, Process], process: Process, agents: set[int], reason: str) -> bool:
+def _reads_keyboard(table: dict[int, Process], process: Process, agents: set[int], reason: str) -> bool:
     """Return True if a foreground process reads keyboard input.
 
     Normally that means its stdin is the terminal. An editor or pager (`reason` is `EDITOR`) can read keys
     even with piped stdin, so its stdout and stderr are checked too.
     """
-    known = _holds_terminal(process.pid, *((0, 1, 2) if reason == EDITOR else (0,)))
-    if known is not None:
-        return known
+    descriptors = (0, 1, 2) if reason == EDITOR else (0,)
+    holds_terminal = _holds_terminal(process.pid, *descriptors)
+    if holds_terminal is not None:
+        return holds_terminal
+    # Its open files are unknown, so assume that only the commands of an agent do not read keys.
     return reason == EDITOR or not any(ancestor.pid in agents for ancestor in _ancestors(table, process))
 
 
 def _reason(process: Process) -> str | None:
     name = process.name
     if name in SHELLS or _VERSION.sub("", name) in _INTERPRETERS:
-        option = _FOR_SHELLS if name in SHELLS else _FOR_INTERPRETERS
+        option = _SHELL_SCRIPT_OPTION if name in SHELLS else _INTERPRETER_SCRIPT_OPTION
         return SHELL if _is_interactive(command_line(process.pid), option) else None
     if name in _CONSOLES:
         return SHELL
@@ -171,15 +175,15 @@ def _reason(process: Process) -> str | None:
     return TERMINAL if name in _TERMINALS else None
 
 
-def _is_interactive(argv: Sequence[str], program: re.Pattern[str]) -> bool:
+def _is_interactive(argv: Sequence[str], script_option: re.Pattern[str]) -> bool:
     """Return True if a shell's or interpreter's arguments make it interactive."""
     rest = iter(argv[1:])
     for arg in rest:
         if arg in ("-i", "-s", "--interactive"):
             return True
-        if program.fullmatch(arg) or not arg.startswith(("-", "+")):
+        if script_option.fullmatch(arg) or not arg.startswith(("-", "+")):
             return False
-        if arg in _WITH_VALUE:
+        if arg in _OPTIONS_WITH_VALUE:
             next(rest, None)
     return True
 
@@ -212,7 +216,7 @@ def _device(number: int) -> str | None:
     """Convert a `tty_nr` from /proc to a device path. See proc(5)."""
     major = number >> 8 & 0xFFF
     minor = number & 0xFF | number >> 12 & 0xFFF00
-    if 136 <= major <= 143:
+    if 136 <= major <= 143:  # The major numbers of pseudo-terminals.
         return f"/dev/pts/{(major - 136) * 256 + minor}"
     return f"/dev/tty{minor}" if number else None
 

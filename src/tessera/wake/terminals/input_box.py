@@ -40,10 +40,10 @@ def _mark(signs: str) -> re.Pattern[str]:
     return re.compile(rf"^[{_BLANK}]*(?:{signs})(?=\s|$)")
 
 
-_COMPOSER: Final = r"[\w.@:~/+-]*[>\u203a\u276f\u00bb]{1,2}"
-_SPEAKER: Final = r"(?i:you|user|human|me|ask|chat|input|message|prompt|query):"
-_SHELL: Final = r"(?:\([^)]*\) ?)?(?:\[[^\]]*\]|[\w.@:~/+-]*) ?[>\u203a\u276f\u00bb$%#]+"
-_RULE: Final = re.compile(r"^\s*[\u2500-\u257f\u2580-\u259f]{10,}\s*$")
+_PROMPT_SYMBOL: Final = r"[\w.@:~/+-]*[>\u203a\u276f\u00bb]{1,2}"
+_SPEAKER_LABEL: Final = r"(?i:you|user|human|me|ask|chat|input|message|prompt|query):"
+_SHELL_PROMPT: Final = r"(?:\([^)]*\) ?)?(?:\[[^\]]*\]|[\w.@:~/+-]*) ?[>\u203a\u276f\u00bb$%#]+"
+_HORIZONTAL_RULE: Final = re.compile(r"^\s*[\u2500-\u257f\u2580-\u259f]{10,}\s*$")
 _CHOICE: Final = re.compile(
     r"^\s*(?:\d+[.):]|\[.?\]|\(.?\)|(?:yes|no|ok|allow|deny|approve|reject|cancel|continue)\b)", re.IGNORECASE
 )
@@ -54,7 +54,7 @@ _QUESTION: Final = re.compile(
     re.IGNORECASE,
 )
 _PLACEHOLDER: Final = re.compile(r"\[Pasted(?:Content|text)[^\]]*\]")  # Matched with whitespace removed.
-_END_SHOWN: Final = 200  # Trailing characters to compare if a wake's start has scrolled off screen.
+_TAIL_CHARS: Final = 200  # Trailing characters to compare if a wake's start has scrolled off screen.
 _STYLE: Final = re.compile(r"\x1b\[([0-9;:]*)m|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)|\x1b[()][A-Z0-9]|[\x0e\x0f]")
 
 
@@ -98,7 +98,9 @@ class PromptStyle:
 
 
 _MARKS: Final = {
-    (lines, shell): _mark("|".join([_COMPOSER, *[_SPEAKER] * lines, *[_SHELL] * shell]))
+    (lines, shell): _mark(
+        _PROMPT_SYMBOL + (f"|{_SPEAKER_LABEL}" if lines else "") + (f"|{_SHELL_PROMPT}" if shell else "")
+    )
     for lines in (False, True)
     for shell in (False, True)
 }
@@ -106,30 +108,31 @@ _MARKS: Final = {
 
 def cells(row: str) -> tuple[Cell, ...]:
     """Parse a row with SGR escape sequences, as printed by `tmux capture-pane -e`, into cells."""
-    found: list[Cell] = []
+    parsed: list[Cell] = []
     faint = reverse = False
     position = 0
     for escape in [*_STYLE.finditer(row), None]:
         for char in row[position : escape.start() if escape else len(row)]:
-            if unicodedata.combining(char) and found:
-                found[-1] = Cell(found[-1].char + char, faint, reverse)
+            if unicodedata.combining(char) and parsed:
+                parsed[-1] = Cell(parsed[-1].char + char, faint, reverse)
                 continue
-            found.append(Cell(char, faint, reverse))
+            parsed.append(Cell(char, faint, reverse))
             if unicodedata.east_asian_width(char) in "WF":
-                found.append(Cell("", faint, reverse))
+                parsed.append(Cell("", faint, reverse))
         if escape is not None:
             position = escape.end()
             if escape[1] is not None:
                 faint, reverse = _apply_sgr(escape[1], faint, reverse)
-    return tuple(found)
+    return tuple(parsed)
 
 
 def _apply_sgr(codes: str, faint: bool, reverse: bool) -> tuple[bool, bool]:
+    """Return `(faint, reverse)` after an SGR (text style) escape sequence. Code 0 resets both."""
     numbers = [int(code.split(":")[0] or 0) for code in codes.split(";")]
     while numbers:
         code = numbers.pop(0)
         if code in (38, 48, 58) and numbers:  # Skip a color's parameters, which are not styles.
-            del numbers[: 2 if numbers[0] == 5 else 4]
+            del numbers[: 2 if numbers[0] == 5 else 4]  # `5;INDEX` or `2;R;G;B`
         elif code == 0:
             faint = reverse = False
         elif code in (2, 22):
@@ -175,30 +178,30 @@ def presence_of(screen: Screen, style: PromptStyle, message_id: str, texts: tupl
     caret = _caret(screen)
     if caret is None or caret[1] >= len(screen.rows):
         return "absent"
-    first = _squeezed(head(message_id))
-    last = _squeezed(end(message_id))
-    found: Presence = "absent"
-    below = ""
+    header = _squeezed(head(message_id))
+    closing = _squeezed(end(message_id))
+    presence: Presence = "absent"
+    text_below = ""
     for row in range(caret[1], -1, -1):
         shown = screen.text(row)
-        if _RULE.match(shown):
+        if _HORIZONTAL_RULE.match(shown):
             break
         if mark := style.mark.match(shown):
-            typed = _squeezed(_typed(screen, row, caret, mark.end())) + below
-            held = _continues(screen, row, caret)
-            if _is_placeholder_for(typed, texts) or (typed.startswith(first) and typed.endswith(last)):
-                return "alone" if held or screen.text(caret[1]).strip(_BLANK) else "mixed"
-            if held and not (first in typed or last in typed or _PLACEHOLDER.search(typed)):
-                return found
+            typed = _squeezed(_typed(screen, row, caret, mark.end())) + text_below
+            has_cursor = _continues(screen, row, caret)
+            if _is_placeholder_for(typed, texts) or (typed.startswith(header) and typed.endswith(closing)):
+                return "alone" if has_cursor or screen.text(caret[1]).strip(_BLANK) else "mixed"
+            if has_cursor and not (header in typed or closing in typed or _PLACEHOLDER.search(typed)):
+                return presence
             # A line of the wake may resemble a prompt, so keep searching upwards.
-            found = "mixed" if held else found
-        below = _squeezed(_typed(screen, row, caret)) + below
-        if style.promptless and below.startswith(first) and below.endswith(last):
+            presence = "mixed" if has_cursor else presence
+        text_below = _squeezed(_typed(screen, row, caret)) + text_below
+        if style.promptless and text_below.startswith(header) and text_below.endswith(closing):
             return "alone"
-    begun_above = first not in below and below.endswith(last)
-    if begun_above and any(_squeezed(text).endswith(below[-_END_SHOWN:]) for text in texts):
+    begun_above = header not in text_below and text_below.endswith(closing)
+    if begun_above and any(_squeezed(text).endswith(text_below[-_TAIL_CHARS:]) for text in texts):
         return "alone"
-    return found
+    return presence
 
 
 def _is_placeholder_for(typed: str, texts: tuple[str, ...]) -> bool:
@@ -209,8 +212,9 @@ def _is_placeholder_for(typed: str, texts: tuple[str, ...]) -> bool:
     if not _PLACEHOLDER.fullmatch(typed):
         return False
     numbers = set(re.findall(r"\d+", typed.replace(",", "")))
-    lines = [text.count("\n") for text in texts]
-    return bool(numbers & {str(size) for size in [*map(len, texts), *lines, *(count + 1 for count in lines)]})
+    newlines = [text.count("\n") for text in texts]
+    sizes = [*map(len, texts), *newlines, *(count + 1 for count in newlines)]
+    return bool(numbers & set(map(str, sizes)))
 
 
 def _squeezed(text: str) -> str:
@@ -222,7 +226,7 @@ _NO_SIDES: Final = str.maketrans("", "", _SIDES)
 
 
 def _caret(screen: Screen) -> tuple[int, int] | None:
-    """Return the cursor's position.
+    """Return the cursor's position as `(column, row)`.
 
     If the cursor is hidden, look for a single reverse-video cell drawn instead.
     """
@@ -272,7 +276,7 @@ def _draft_above(screen: Screen, caret: tuple[int, int], style: PromptStyle) -> 
     """Return the first line of the unsent multi-line input that the cursor is in, or None."""
     for row in range(caret[1] - 1, -1, -1):
         text = screen.text(row)
-        if _RULE.match(text):
+        if _HORIZONTAL_RULE.match(text):
             return None
         mark = style.mark.match(text)
         if mark and _continues(screen, row, caret):
@@ -291,7 +295,7 @@ def _continues_below(screen: Screen, row: int) -> bool:
     typed = [
         cell for cell in screen.rows[row + 1] if not cell.faint and not cell.reverse and cell.char.strip()
     ]
-    return bool(typed) and text.startswith("  ") and not _RULE.match(text)
+    return bool(typed) and text.startswith("  ") and not _HORIZONTAL_RULE.match(text)
 
 
 def _offers_choices(screen: Screen, style: PromptStyle) -> bool:
@@ -342,9 +346,9 @@ class TypingAttempt:
         self._texts = (text, *earlier)
         self._may_be_present = bool(earlier)  # True once this or an earlier attempt pasted the wake.
         self._pasted_us: int | None = None
-        self._proven_us: int | None = None
+        self._alone_since_us: int | None = None  # Since when the box has shown only the wake.
         self._entered_us: int | None = None
-        self._left_us: int | None = None  # When the wake disappeared from the input box.
+        self._absent_since_us: int | None = None  # When the wake disappeared from the input box.
         self._enters = 0
         self._cooked: bool | None = None  # The terminal's mode at the first snapshot.
 
@@ -353,16 +357,17 @@ class TypingAttempt:
         presence = presence_of(snapshot.screen, self._style, self._message_id, self._texts)
         if self._entered_us is not None:
             return self._after_enter(snapshot, presence, now_us - self._entered_us, now_us)
-        self._cooked = snapshot.cooked if self._cooked is None else self._cooked
+        if self._cooked is None:
+            self._cooked = snapshot.cooked
         if self._cooked != snapshot.cooked:
             # Another program took over and may not have drawn its screen yet.
             late = self._pasted_us is None or now_us - self._pasted_us >= PROVE_US
-            self._proven_us = None
+            self._alone_since_us = None
             return self.refused(NOT_AT_PROMPT) if late else Action.WAIT
         if presence == "alone" and self._may_be_present:
-            self._proven_us = now_us if self._proven_us is None else self._proven_us
-            return Action.ENTER if now_us - self._proven_us >= self._pause_us else Action.WAIT
-        self._proven_us = None
+            self._alone_since_us = now_us if self._alone_since_us is None else self._alone_since_us
+            return Action.ENTER if now_us - self._alone_since_us >= self._pause_us else Action.WAIT
+        self._alone_since_us = None
         if self._pasted_us is None:
             reason = why_not(snapshot.screen, self._style)
             return Action.PASTE if reason is None else Result(NOT_READY, reason)
@@ -375,8 +380,8 @@ class TypingAttempt:
 
         The sleep is shorter just after pasting the prompt, and just before pressing Enter.
         """
-        if self._entered_us is None and self._proven_us is not None:
-            return max(0, min(POLL_US, self._proven_us + self._pause_us - now_us))
+        if self._entered_us is None and self._alone_since_us is not None:
+            return max(0, min(POLL_US, self._alone_since_us + self._pause_us - now_us))
         is_fresh = self._pasted_us is not None and now_us - self._pasted_us < POLL_US
         return POLL_US // 10 if is_fresh else POLL_US
 
@@ -395,7 +400,7 @@ class TypingAttempt:
             self._may_be_present = True
         else:
             self._entered_us = now_us
-            self._enters = self._enters + 1
+            self._enters += 1
 
     def _after_enter(
         self, snapshot: Snapshot, presence: Presence, since_us: int, now_us: int
@@ -403,9 +408,9 @@ class TypingAttempt:
         if snapshot.cooked:
             return Result(WRITTEN)
         if presence == "absent":
-            self._left_us = now_us if self._left_us is None else self._left_us
-            return Result(WRITTEN) if now_us - self._left_us >= GONE_US else Action.WAIT
-        self._left_us = None
+            self._absent_since_us = now_us if self._absent_since_us is None else self._absent_since_us
+            return Result(WRITTEN) if now_us - self._absent_since_us >= GONE_US else Action.WAIT
+        self._absent_since_us = None
         if self._enters < len(ENTER_PAUSES_US):
             again = presence == "alone" and not snapshot.unread and since_us >= ENTER_PAUSES_US[self._enters]
             return Action.ENTER if again else Action.WAIT

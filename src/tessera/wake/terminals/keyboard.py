@@ -26,14 +26,14 @@ if TYPE_CHECKING:
     import avt
 
 # Input that the terminal generates itself: query responses, focus events and mouse events.
-_UNTYPED: Final = re.compile(
+_TERMINAL_REPORTS: Final = re.compile(
     rb"(?:\x1b\[[?>=][\d;$]*[a-zA-Z]|\x1b\[\d+;\d+R|\x1b\[[\d;]+t|\x1b\[0n|\x1b\[[IO]|\x1b\[<[\d;]+[mM]"
     rb"|\x1b[P\]_^][^\x07\x1b]*(?:\x07|\x1b\\))+"
 )
 Value = TypeVar("Value")
 REMEMBERED_MAX: Final = 64  # Far more wakes than a terminal can receive during one lease.
 QUIET_US: Final = QUIET_SECONDS * 1_000_000
-_PASTES: Final = re.compile(r"\x1b\[\?(?:\d+;)*2004(?:;\d+)*([hl])")
+_BRACKETED_PASTE_SWITCH: Final = re.compile(r"\x1b\[\?(?:\d+;)*2004(?:;\d+)*([hl])")
 _PARTIAL_ESCAPE: Final = re.compile(r"\x1b(?:\[[?;\d]*)?$")  # An incomplete escape sequence.
 _NARROWEST: Final = 2  # The emulator fails on wide characters in a single column.
 _EMPTY: Final = Cell(" ")
@@ -89,7 +89,7 @@ class Keyboard:
         self._plain = plain
         self._style = input_box.PromptStyle(promptless=plain, lines=plain, shell=allow_shell)
         self._held = b""  # The user's keystrokes, buffered while a wake is typed.
-        self._held_us = 0
+        self._held_since_us = 0
         self._last_key_us: int | None = None
         self._typed: dict[str, tuple[str, ...]] = {}  # Recently typed wakes -> all their texts.
         self._written: dict[str, str] = {}  # Recently submitted wakes -> their last text.
@@ -99,12 +99,13 @@ class Keyboard:
 
         While Tessera is typing a prompt, keystrokes are held back instead, until `release()` is called.
         """
-        if _UNTYPED.fullmatch(data):
+        if _TERMINAL_REPORTS.fullmatch(data):
             return data
         self._last_key_us = now_us
         if self.injection is None:
             return data
-        self._held_us = self._held_us if self._held else now_us
+        if not self._held:
+            self._held_since_us = now_us
         self._held += data
         return b""
 
@@ -164,7 +165,7 @@ class Keyboard:
             return None
         if now_us >= injection.end_us:
             return self._end(injection, injection.attempt.refused("write_timeout"))
-        if self._held and now_us - self._held_us >= HOLD_US:
+        if self._held and now_us - self._held_since_us >= HOLD_US:
             return self._end(injection, injection.attempt.refused(states.USER_TYPING))
         if not flushed or now_us < injection.poll_us:
             return None
@@ -203,6 +204,7 @@ class Keyboard:
 
 
 def _remember(memory: dict[str, Value], message_id: str, value: Value) -> None:
+    """Store a value as the newest entry, and drop the oldest if there are too many."""
     memory.pop(message_id, None)
     memory[message_id] = value
     if len(memory) > REMEMBERED_MAX:
@@ -240,7 +242,7 @@ class Display:
     def feed(self, data: bytes) -> None:
         """Process output from the application."""
         text = self._decoder.decode(data)
-        for setting in _PASTES.findall(self._partial + text):
+        for setting in _BRACKETED_PASTE_SWITCH.findall(self._partial + text):
             self.bracketed = setting == "h"
         partial = _PARTIAL_ESCAPE.search(text)
         self._partial = partial[0] if partial else ""

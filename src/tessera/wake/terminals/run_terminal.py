@@ -1,4 +1,9 @@
-"""`tessera wake run`, which runs an agent in a pseudo-terminal and types wake-up prompts into it."""
+"""`tessera wake run`, which runs an agent in a pseudo-terminal and types wake-up prompts into it.
+
+The wake service sends the prompts over a connection that stays open. Its `look` event asks whether a prompt
+could be typed now, and its `inject` event asks to type one. `keyboard.py` makes those decisions, and this
+module does the I/O.
+"""
 
 from __future__ import annotations
 
@@ -39,8 +44,8 @@ class ServiceConnection:
         self._fields = fields
         self._runtime = runtime
         self._registered: dict[str, Any] | None = None
-        self._next_us = 0
-        self._beat_us = 0
+        self._reconnect_at_us = 0
+        self._heartbeat_at_us = 0
         self._buffer = b""
         self.connection: socket.socket | None = None
 
@@ -52,12 +57,12 @@ class ServiceConnection:
     def maintain(self) -> None:
         """Reconnect or send a heartbeat, if either is due."""
         now = self._runtime.elapsed_us()
-        if self.connection is None and now >= self._next_us:
-            self._next_us = now + RECONNECT_US
+        if self.connection is None and now >= self._reconnect_at_us:
+            self._reconnect_at_us = now + RECONNECT_US
             with contextlib.suppress(WakeError, OSError, ValueError):
                 self._connect()
-        elif self.connection is not None and now >= self._beat_us:
-            self._beat_us = now + HEARTBEAT_SECONDS * 1_000_000
+        elif self.connection is not None and now >= self._heartbeat_at_us:
+            self._heartbeat_at_us = now + HEARTBEAT_SECONDS * 1_000_000
             self.send({"op": "heartbeat"})
 
     def _connect(self) -> None:
@@ -196,7 +201,7 @@ class Wrapper:
             discipline=lambda: foreground.discipline(terminal),
             behind=lambda: bool(select.select([master], [], [], 0)[0]),
         )
-        self._out = b""  # Bytes waiting to be written to the application.
+        self._unsent_input = b""  # Bytes waiting to be written to the application.
         self._stdin_open = True
         os.set_blocking(master, False)
 
@@ -209,7 +214,9 @@ class Wrapper:
             reads += [0] if self._stdin_open else []
             reads += [connection] if connection is not None else []
             wait = TICK_SECONDS if self._keyboard.injection is not None else IDLE_SECONDS
-            readable, writable, _ = select.select(reads, [self._master] if self._out else [], [], wait)
+            readable, writable, _ = select.select(
+                reads, [self._master] if self._unsent_input else [], [], wait
+            )
             if self._master in readable and not self._from_application():
                 return
             if 0 in readable:
@@ -222,6 +229,7 @@ class Wrapper:
             self._advance()
 
     def _from_application(self) -> bool:
+        """Copy the agent's output to the user's terminal. Return False if the agent has closed its own."""
         try:
             data = os.read(self._master, READ_BYTES)
         except BlockingIOError:
@@ -238,13 +246,13 @@ class Wrapper:
     def _from_user(self) -> None:
         data = os.read(0, READ_BYTES)
         self._stdin_open = bool(data)
-        self._out += self._keyboard.keys(data, self._runtime.elapsed_us()) if data else b""
+        self._unsent_input += self._keyboard.keys(data, self._runtime.elapsed_us()) if data else b""
 
     def _from_service(self, message: dict[str, Any]) -> None:
         now = self._runtime.elapsed_us()
         message_id = str(message.get("message_id"))
         if message.get("event") == "look":
-            reason = "output_waits" if self._out else self._keyboard.why_not(message_id, now)
+            reason = "output_waits" if self._unsent_input else self._keyboard.why_not(message_id, now)
             self._service.send({"op": "look_result", "message_id": message_id, "reason": reason})
         elif message.get("event") == "inject":
             lease_id = str(message["lease_id"])
@@ -254,13 +262,13 @@ class Wrapper:
                 self._act(ended)
 
     def _advance(self) -> None:
-        stepped = self._keyboard.step(self._runtime.elapsed_us(), flushed=not self._out)
-        if stepped is not None:
-            self._act(stepped)
+        action = self._keyboard.step(self._runtime.elapsed_us(), flushed=not self._unsent_input)
+        if action is not None:
+            self._act(action)
 
     def _act(self, action: bytes | Ended) -> None:
         if isinstance(action, bytes):
-            self._out += action
+            self._unsent_input += action
             self._write()  # Write immediately, before the application's state changes.
             return
         self._service.send(
@@ -272,11 +280,11 @@ class Wrapper:
             }
         )
         if self._keyboard.injection is None:
-            self._out += self._keyboard.release()
+            self._unsent_input += self._keyboard.release()
 
     def _write(self) -> None:
         with contextlib.suppress(BlockingIOError):
-            self._out = self._out[os.write(self._master, self._out[:1_024]) :]
+            self._unsent_input = self._unsent_input[os.write(self._master, self._unsent_input[:1_024]) :]
 
 
 def _reset_signals() -> None:

@@ -63,7 +63,7 @@ class TmuxTarget(msgspec.Struct, frozen=True):
 class PaneSnapshot(msgspec.Struct, frozen=True):
     """A snapshot of a pane."""
 
-    ids: tuple[str, str, str, str]
+    ids: tuple[str, str, str, str]  # The pane's id and PID, and the server's PID and start time.
     dead: bool
     in_mode: bool
     input_off: bool
@@ -98,23 +98,24 @@ def capture(socket: str, pane: str) -> PaneSnapshot:
     clients = []
     while out and out[0].startswith("client "):
         clients.append(out.pop(0).split(" ")[1:])
-    fields = out.pop(0).split(" ", 13) if out else []
+    fields = out.pop(0).split(" ", 13) if out else []  # The 14 words of `_PANE_FORMAT`.
     if len(fields) < 14 or fields[1] != pane:  # tmux returns empty fields for a missing pane.
         raise Gone(f"tmux pane {pane} does not exist")
     keys = [int(activity) for activity, control, _, current in clients if control != "1" and current == pane]
-    remote = any(control == "1" and session == fields[12] for _, control, session, _ in clients)
-    cursor = (int(fields[9]), int(fields[10])) if fields[8] == "1" else None
+    dead, in_mode, input_off, has_cursor, column, line, width, session_id, terminal = fields[5:]
+    remote = any(control == "1" and session == session_id for _, control, session, _ in clients)
+    cursor = (int(column), int(line)) if has_cursor == "1" else None
     return PaneSnapshot(
         ids=(fields[1], fields[2], fields[3], fields[4]),
-        dead=fields[5] == "1",
-        in_mode=fields[6] != "0",
-        input_off=fields[7] == "1",
-        terminal=fields[13],
-        cursor=(fields[8], fields[9], fields[10]),
+        dead=dead == "1",
+        in_mode=in_mode != "0",
+        input_off=input_off == "1",
+        terminal=terminal,
+        cursor=(has_cursor, column, line),
         last_keys=max(keys, default=0),
         remote_keys=remote,
         screen=input_box.Screen(
-            rows=tuple(input_box.cells(row) for row in out), cursor=cursor, width=int(fields[11])
+            rows=tuple(input_box.cells(row) for row in out), cursor=cursor, width=int(width)
         ),
     )
 
@@ -154,14 +155,14 @@ class TmuxEndpoint:
         execute pasted text. A pane that was registered with `allow_shell` may run a shell.
         """
         try:
-            seen = await self._capture()
+            pane = await self._capture()
         except Gone as gone:
             return Liveness(states.GONE, str(gone))
         except subprocess.TimeoutExpired:
             return Liveness(states.STALE, "tmux_timeout")
-        if seen.dead:
+        if pane.dead:
             return Liveness(states.GONE, "pane_dead")
-        if await self._front(seen) == foreground.SHELL:
+        if await self._foreground_reason(pane) == foreground.SHELL:
             return Liveness(states.STALE, "shell_in_front")
         return ALIVE
 
@@ -171,9 +172,9 @@ class TmuxEndpoint:
         The agent's input box must be empty, or contain only this prompt from an earlier attempt.
         """
         try:
-            seen = await self._capture()
-            reason = await self._why_not(seen, message)
-            if reason is None and seen.remote_keys and not await self._quiet():
+            pane = await self._capture()
+            reason = await self._why_not(pane, message)
+            if reason is None and pane.remote_keys and not await self._stays_empty():
                 return states.USER_TYPING
         except Gone as gone:
             return str(gone)
@@ -188,13 +189,13 @@ class TmuxEndpoint:
         Enter is pressed. If an earlier submission is in doubt, the prompt is pasted again and labelled as a
         repeat.
         """
-        typing = False
-        allowed: Action | None = None
+        has_pasted = False
+        checked_step: Action | None = None
         try:
-            seen = await self._capture()
+            pane = await self._capture()
             message = delivery.message
-            entered = delivery.entered_before and not self._shows_wake(seen.screen, message)
-            text = self._text(message, repeat=delivery.written_before or entered)
+            may_be_submitted = delivery.entered_before and not self._shows_wake(pane.screen, message)
+            text = self._text(message, repeat=delivery.written_before or may_be_submitted)
             if not self._bracketed and len(text.encode()) > PLAIN_LINE_BYTES_MAX:
                 return states.Result(states.NOT_READY, "too_long_for_one_line")
             earlier = (self._text(message),) if delivery.typed_before else ()
@@ -202,34 +203,34 @@ class TmuxEndpoint:
                 message.message_id, text, self._style, earlier=earlier, pause_us=self._pause_us
             )
             while True:
-                reason = self._closed(seen)
+                reason = self._closed(pane)
                 if reason is not None:
                     return attempt.refused(reason)
                 if gate.late():
                     return attempt.refused("write_timeout")
-                mode = foreground.discipline(seen.terminal)
-                snapshot = Snapshot(seen.screen, mode.cooked, mode.unread)
+                mode = foreground.discipline(pane.terminal)
+                snapshot = Snapshot(pane.screen, mode.cooked, mode.unread)
                 step = attempt.next(snapshot, _now_us())
                 if isinstance(step, states.Result):
                     return step
                 if step is Action.WAIT:
                     await asyncio.sleep(attempt.wait_us(_now_us()) / 1e6)
-                elif step is not allowed:  # Run the slow checks first, then act on a fresh snapshot.
+                elif step is not checked_step:  # Run the slow checks first, then act on a fresh snapshot.
                     if not await (gate.typing() if step is Action.PASTE else gate.typed()):
                         return attempt.refused("lease_lost")
-                    reason = self._typing(seen) or await self._front(seen)
+                    reason = self._user_typing_reason(pane) or await self._foreground_reason(pane)
                     if reason is not None:
                         return attempt.refused(reason)
-                    allowed = step
-                elif await self._press(step, text, seen):
+                    checked_step = step
+                elif await self._paste(step, text, pane):
                     attempt.done(step, _now_us())
-                    allowed = None
-                    typing = True
-                seen = await self._capture()
+                    checked_step = None
+                    has_pasted = True
+                pane = await self._capture()
         except Gone as gone:
             return states.Result(states.LOST, str(gone))
         except subprocess.TimeoutExpired:
-            return states.Result(states.STAGED if typing else states.NOT_READY, "tmux_timeout")
+            return states.Result(states.STAGED if has_pasted else states.NOT_READY, "tmux_timeout")
 
     def _text(self, message: MessageRow, *, repeat: bool = False) -> str:
         text = frame(
@@ -246,31 +247,31 @@ class TmuxEndpoint:
             input_box.presence_of(screen, self._style, message.message_id, (self._text(message),)) == "alone"
         )
 
-    def _closed(self, seen: PaneSnapshot) -> str | None:
+    def _closed(self, pane: PaneSnapshot) -> str | None:
         """Return None if the pane accepts input. Otherwise return the reason, such as `pane_dead`."""
-        if seen.dead:
+        if pane.dead:
             return "pane_dead"
-        if seen.in_mode:
+        if pane.in_mode:
             return "pane_in_mode"
-        return "pane_input_off" if seen.input_off else None
+        return "pane_input_off" if pane.input_off else None
 
-    def _typing(self, seen: PaneSnapshot) -> str | None:
-        return states.USER_TYPING if self._runtime.now_us() / 1e6 - seen.last_keys < QUIET_SECONDS else None
+    def _user_typing_reason(self, pane: PaneSnapshot) -> str | None:
+        return states.USER_TYPING if self._runtime.now_us() / 1e6 - pane.last_keys < QUIET_SECONDS else None
 
-    async def _front(self, seen: PaneSnapshot) -> str | None:
+    async def _foreground_reason(self, pane: PaneSnapshot) -> str | None:
         return await asyncio.to_thread(
-            foreground.why_not, seen.terminal, allow_shell=self._target.allow_shell
+            foreground.why_not, pane.terminal, allow_shell=self._target.allow_shell
         )
 
-    async def _why_not(self, seen: PaneSnapshot, message: MessageRow) -> str | None:
-        reason = self._closed(seen) or self._typing(seen) or await self._front(seen)
+    async def _why_not(self, pane: PaneSnapshot, message: MessageRow) -> str | None:
+        reason = self._closed(pane) or self._user_typing_reason(pane) or await self._foreground_reason(pane)
         if reason is not None:
             return reason
-        if message.total_attempts and self._shows_wake(seen.screen, message):
+        if message.total_attempts and self._shows_wake(pane.screen, message):
             return None
-        return input_box.why_not(seen.screen, self._style)
+        return input_box.why_not(pane.screen, self._style)
 
-    async def _quiet(self) -> bool:
+    async def _stays_empty(self) -> bool:
         """Return True if the agent's input box stays empty for `QUIET_SECONDS`."""
         end = _now_us() + QUIET_SECONDS * 1_000_000
         while _now_us() < end:
@@ -281,20 +282,20 @@ class TmuxEndpoint:
 
     async def _capture(self) -> PaneSnapshot:
         target = self._target
-        seen = await asyncio.to_thread(capture, target.socket, target.pane)
-        if seen.ids != (target.pane, target.pane_pid, target.server_pid, target.server_start):
+        pane = await asyncio.to_thread(capture, target.socket, target.pane)
+        if pane.ids != (target.pane, target.pane_pid, target.server_pid, target.server_start):
             raise Gone("the tmux pane was replaced: its id now belongs to a different pane")
-        return seen
+        return pane
 
-    async def _press(self, step: Action, text: str, seen: PaneSnapshot) -> bool:
+    async def _paste(self, step: Action, text: str, pane: PaneSnapshot) -> bool:
         """Paste `text` or an Enter into the pane, depending on `step`, and return True on success.
 
         The tmux server checks three things first: the pane has not been replaced, it accepts input, and its
-        cursor has not moved since the snapshot `seen`. The checks and the paste run in a single tmux call.
+        cursor has not moved since the snapshot `pane`. The checks and the paste run in a single tmux call.
         """
         target = self._target
         buffer = self._runtime.new_id("tessera-")
-        shown, column, row = seen.cursor
+        shown, column, row = pane.cursor
         expected = {
             "pane_pid": target.pane_pid,
             "pid": target.server_pid,
@@ -306,6 +307,7 @@ class TmuxEndpoint:
             "cursor_x": column,
             "cursor_y": row,
         }
+        # Build a tmux format that is true if every variable has its expected value.
         condition = "1"
         for name, value in expected.items():
             condition = f"#{{&&:{condition},#{{==:#{{{name}}},{value}}}}}"
