@@ -1,7 +1,8 @@
 """Find the agents that can exchange mail, by address or by id, and open their directories.
 
 All mail is kept under one directory, the `Catalog`. Each agent has a subdirectory there, with an `agent.json`
-file that declares its id and address. A `Book` is a snapshot of all those files.
+file that declares its id and address. A `Subject` is an agent together with that subdirectory, and a
+`Book` is a snapshot of all subjects.
 """
 
 from __future__ import annotations
@@ -102,7 +103,8 @@ class Book:
     """An address book: a snapshot of all agents that can exchange mail.
 
     `subjects` lists the agents. `faults` has an error message for each agent that could not be loaded.
-    `foreign` has the address of each agent that only st2's `agent.kdl` declares, which Tessera does not read.
+    `foreign` has the address of each agent that is declared only in `agent.kdl`, a file of st2 (another
+    implementation of this mail format) that Tessera does not read.
     """
 
     subjects: list[Subject] = field(default_factory=list)
@@ -274,20 +276,20 @@ def resolve(book: Book, wanted: str, catalog: str) -> Subject:
     Raises `NotFound` if no agent matches and `AmbiguousAgent` if several do.
     """
     if isinstance(wanted, AgentId):
-        found = [subject for subject in book.subjects if subject.agent.known_id == wanted]
+        matches = [subject for subject in book.subjects if subject.agent.known_id == wanted]
     else:
-        found = _by_address(book.subjects, wanted)
-    if not found:
+        matches = _by_address(book.subjects, wanted)
+    if not matches:
         detail = f"no agent {wanted!r} found in catalog {catalog}"
         if book.faults:
             detail += f"; {len(book.faults)} agent file(s) cannot be read, including: {book.faults[0]}"
         raise NotFound(detail)
-    if len(found) > 1:
+    if len(matches) > 1:
         candidates = ", ".join(
-            f"{subject.agent.known_id} ({subject.place})" for subject in found[:_CANDIDATES_SHOWN_MAX]
+            f"{subject.agent.known_id} ({subject.place})" for subject in matches[:_CANDIDATES_SHOWN_MAX]
         )
-        raise AmbiguousAgent(f"{wanted!r} matches {len(found)} agents: {candidates}")
-    return found[0]
+        raise AmbiguousAgent(f"{wanted!r} matches {len(matches)} agents: {candidates}")
+    return matches[0]
 
 
 def _by_address(subjects: Iterable[Subject], wanted: str) -> list[Subject]:
@@ -295,11 +297,12 @@ def _by_address(subjects: Iterable[Subject], wanted: str) -> list[Subject]:
 
     Retired agents are returned only if no active agent matches.
     """
-    split = {(wanted[:dot], wanted[dot + 1 :]) for dot, char in enumerate(wanted) if char == "."}
-    found = [subject for subject in subjects if _has_address(subject, wanted, split)]
-    return [subject for subject in found if not subject.agent.retired] or found
+    # Hosts and addresses can both contain dots, so any dot may separate the two.
+    host_address_pairs = {(wanted[:dot], wanted[dot + 1 :]) for dot, char in enumerate(wanted) if char == "."}
+    matches = [subject for subject in subjects if _has_address(subject, wanted, host_address_pairs)]
+    return [subject for subject in matches if not subject.agent.retired] or matches
 
 
-def _has_address(subject: Subject, wanted: str, split: set[tuple[str, str]]) -> bool:
+def _has_address(subject: Subject, wanted: str, host_address_pairs: set[tuple[str, str]]) -> bool:
     agent = subject.agent
-    return agent.local_address == wanted or (agent.host, agent.local_address) in split
+    return agent.local_address == wanted or (agent.host, agent.local_address) in host_address_pairs

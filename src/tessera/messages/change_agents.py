@@ -1,4 +1,9 @@
-"""Operations that add, rename and retire agents, and assign ids to old agents that have none."""
+"""Operations that add, rename and retire agents, and assign ids to old agents that have none.
+
+They lock and change the `Catalog`, the directory of all mail. A `Subject` is an agent with its directory
+there, and a `Book` lists all agents. A bus address has the form `HOST.ADDRESS`. A legacy identity is the name
+that identified an agent before ids existed, and it is contested if several agents had it.
+"""
 
 from __future__ import annotations
 
@@ -65,7 +70,7 @@ def move(catalog: Catalog, wanted: str, bus_address: str) -> Subject:
                 "choose an address on the same host"
             )
         _require_free(book, host, address, ignore=subject)
-        return _declare(catalog, subject, msgspec.structs.replace(subject.agent, address=address))
+        return _save_agent(catalog, subject, msgspec.structs.replace(subject.agent, address=address))
 
 
 def retire(catalog: Catalog, wanted: str) -> Subject:
@@ -75,7 +80,7 @@ def retire(catalog: Catalog, wanted: str) -> Subject:
     """
     with _locked(catalog) as (_, book):
         subject = address_book.resolve(book, wanted, catalog.path)
-        return _declare(catalog, subject, msgspec.structs.replace(subject.agent, retired=True))
+        return _save_agent(catalog, subject, msgspec.structs.replace(subject.agent, retired=True))
 
 
 def migrate_ids(catalog: Catalog) -> list[Subject]:
@@ -91,19 +96,19 @@ def migrate_ids(catalog: Catalog) -> list[Subject]:
         if book.faults:
             raise LedgerDamaged(f"cannot migrate ids while an agent's file is unreadable: {book.faults[0]}")
         contested = legacy_identities.read(root)
-        fresh = _fresh_ids(catalog, book, contested)
-        known = {legacy: frozenset(ids) for legacy, ids in contested.items()}
-        for subject, new_id in fresh.items():
+        new_ids = _fresh_ids(catalog, book, contested)
+        now_contested = {legacy: frozenset(ids) for legacy, ids in contested.items()}
+        for subject, new_id in new_ids.items():
             legacy = subject.agent.legacy_identity
             if new_id != legacy:
-                known[legacy] = known.get(legacy, frozenset()) | {new_id}
-        if known != contested:
+                now_contested[legacy] = now_contested.get(legacy, frozenset()) | {new_id}
+        if now_contested != contested:
             with root.make_sub(legacy_identities.CONTROL, sync=True) as control:
-                control.replace(legacy_identities.COLLISIONS, legacy_identities.encode(known))
+                control.replace(legacy_identities.COLLISIONS, legacy_identities.encode(now_contested))
             catalog.runtime.crash_point("message.collisions")
         return [
-            _declare(catalog, subject, msgspec.structs.replace(subject.agent, id=new_id))
-            for subject, new_id in fresh.items()
+            _save_agent(catalog, subject, msgspec.structs.replace(subject.agent, id=new_id))
+            for subject, new_id in new_ids.items()
         ]
 
 
@@ -159,6 +164,7 @@ def _fresh_ids(catalog: Catalog, book: Book, contested: legacy_identities.Contes
             if entry.agent.id is None and entry.agent.legacy_identity == legacy
         ]
         live = [entry for entry in unmigrated if not entry.agent.retired]
+        # An active agent keeps the name as its id. A retired one does only if no other agent has had it.
         keepers = live or ([] if legacy in used or legacy in contested else unmigrated)
         if len(keepers) > 1 or (live and legacy in used):
             places = ", ".join(entry.place for entry in unmigrated)
@@ -176,7 +182,7 @@ def _fresh_ids(catalog: Catalog, book: Book, contested: legacy_identities.Contes
     return fresh
 
 
-def _declare(catalog: Catalog, subject: Subject, agent: Agent) -> Subject:
+def _save_agent(catalog: Catalog, subject: Subject, agent: Agent) -> Subject:
     fault = agent.fault()
     if fault is not None:
         raise InvalidRequest(fault)

@@ -1,7 +1,8 @@
 """A mailbox through which a test harness can exchange messages with agents.
 
 `TESSERA_EVAL_REQUESTER` sets the mailbox's name. Messages to or from the mailbox are delivered normally, but
-do not appear in any agent's list of sent messages.
+do not appear in any agent's list of sent messages. A sender or recipient is either a `Subject` (an agent) or
+the mailbox's name.
 """
 
 from __future__ import annotations

@@ -72,7 +72,7 @@ def _acquire(directory: Directory, flags: int, runtime: Runtime, seconds: float)
             status = os.fstat(fd)
             if not stat.S_ISREG(status.st_mode):
                 raise LedgerDamaged(f"the lock file {directory.where(NAME)} is not a regular file")
-            _wait(fd, directory, flags == os.O_RDONLY, runtime, deadline_us)
+            _wait(fd, directory, shared=flags == os.O_RDONLY, runtime=runtime, deadline_us=deadline_us)
             if _is_current(directory, status.st_ino):
                 return fd
         except BaseException:
@@ -88,8 +88,8 @@ def _wait(fd: int, directory: Directory, shared: bool, runtime: Runtime, deadlin
             raise Unavailable(
                 f"{_holder(fd)} holds the lock {directory.where(NAME)}; try again", definite=True
             )
-        share = min(1, left_us / (LEDGER_LOCK_SECONDS_MAX * SECOND_US))
-        runtime.sleep(runtime.uniform(*_PAUSE_SECONDS) * max(_PAUSE_FACTOR_MIN, share))
+        fraction_left = min(1, left_us / (LEDGER_LOCK_SECONDS_MAX * SECOND_US))
+        runtime.sleep(runtime.uniform(*_PAUSE_SECONDS) * max(_PAUSE_FACTOR_MIN, fraction_left))
 
 
 def _is_current(directory: Directory, inode: int) -> bool:

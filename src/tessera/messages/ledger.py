@@ -8,6 +8,9 @@ The ledger is the agent's `resources/sent` directory:
 - `messages/`: a copy of each sent message
 - `commits/`: the hash chain, with one entry per sent message
 - `keys/`: one file per idempotency key, which points to the message sent with that key
+
+In the code, a file in `messages/` is a row, one in `commits/` is a node, and one in `keys/` is a receipt. The
+tip is the newest node, and the `Intent` is what `active.json` and `pending/` hold.
 """
 
 from __future__ import annotations
@@ -272,12 +275,18 @@ def require_newest(record: Record, newest: Record | None) -> None:
 
 def as_active(record: Record) -> Active:
     """Build the contents of `active.json`, which marks `record` as the message being sent."""
-    return Active(1, record.filename, ledger_documents.digest(record))
+    return Active(version=1, filename=record.filename, record_digest=ledger_documents.digest(record))
 
 
 def next_node(index: Index, record: Record) -> Node:
     """Build the entry that appends `record` to the hash chain of sent messages."""
-    return Node(1, index.count + 1, index.tip, record.filename, ledger_documents.digest(record))
+    return Node(
+        version=1,
+        ordinal=index.count + 1,
+        previous=index.tip,
+        filename=record.filename,
+        row_digest=ledger_documents.digest(record),
+    )
 
 
 def as_receipt(record: Record) -> Receipt:
@@ -286,7 +295,13 @@ def as_receipt(record: Record) -> Receipt:
     `record` must have an idempotency key.
     """
     assert record.idempotency_key is not None
-    return Receipt(1, record.to, record.idempotency_key, record.filename, ledger_documents.digest(record))
+    return Receipt(
+        version=1,
+        to=record.to,
+        key=record.idempotency_key,
+        filename=record.filename,
+        record_digest=ledger_documents.digest(record),
+    )
 
 
 def receipt_name(record: Record) -> str:

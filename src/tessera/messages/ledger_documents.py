@@ -3,6 +3,8 @@
 A digest is the SHA-256 of a parsed value, re-encoded in canonical form: compact UTF-8 JSON, with keys in the
 order of the class's fields and no trailing newline. A file's own formatting therefore does not affect its
 digest.
+
+A ledger is the directory in which an agent records the messages that it sent. See `ledger.py`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The public mail API: `Mail` and `Message`."""
+"""The public API for mail between agents: `Mail` and `Message`.
+
+Mail is kept in files under one directory, the catalog. A `Subject` is an agent with its directory there, and
+a `Book` lists all agents. Each agent has an inbox, an archive and a ledger of the messages that it sent.
+Contested names are those that several agents shared before agents had ids.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +37,7 @@ from tessera.messages.address_book import Book, Catalog, Subject
 from tessera.messages.errors import IncompleteCoverage, LedgerDamaged, Unattributed
 from tessera.messages.ledger_documents import Record
 
-Endpoint: TypeAlias = Subject | str  # An agent, or the name of the external mailbox.
+Endpoint: TypeAlias = Subject | str  # An agent, or the name of a test harness's mailbox.
 
 POLL_SECONDS = 0.2  # a shared file system sends no notifications
 
@@ -167,7 +172,7 @@ class Mail:
         if subject is None and parsed.subject is not None:
             subject = naming.one_line(parsed.subject)
             subject = subject if subject[:3].lower() == "re:" else naming.one_line(f"re: {subject}")
-        draft = sending.Draft(body, subject, filename, (), idempotency_key)
+        draft = sending.Draft(body, subject, in_reply_to=filename, idempotency_key=idempotency_key)
         return self._send(book, replier, self._author(book, parsed, filename), draft)
 
     def author(self, wanted: str, filename: str) -> str:
@@ -283,8 +288,8 @@ class Mail:
         seen = set[str]()
         end_us = runtime.elapsed_us() + wait_seconds * 1e6
         while True:
-            with closing(self._unseen(wanted, seen, archive, include_body, from_, since)) as found:
-                rows = list(islice(found, limit))[::-1]
+            with closing(self._unseen(wanted, seen, archive, include_body, from_, since)) as newest_first:
+                rows = list(islice(newest_first, limit))[::-1]
             if rows or (left_us := end_us - runtime.elapsed_us()) <= 0:
                 return rows
             runtime.sleep(min(POLL_SECONDS, left_us / 1e6))
@@ -344,7 +349,7 @@ class Mail:
         endpoint = self._endpoint(self.catalog.book(), wanted)
         with self._boxes(endpoint) as boxes:
             content = _content(boxes, filename, archive=archive)
-        return Message(_row(filename, mailboxes.parsed(content, filename), True), content)
+        return Message(_row(filename, mailboxes.parsed(content, filename), include_body=True), content)
 
     def archive(self, wanted: str, filename: str) -> None:
         """Move a message from the inbox to the archive. Does nothing if it is already archived.
@@ -542,7 +547,10 @@ class Mail:
             return address_book.resolve(book, address_book.AgentId(parsed.from_id), self.catalog.path)
         if not parsed.from_:
             raise Unattributed(f"cannot reply: message {filename} has no `from` header")
-        if legacy_identities.attribute(parsed.from_, None, 1, None, self.catalog.contested()).id is None:
+        party = legacy_identities.attribute(
+            parsed.from_, kind=None, version=1, owner=None, contested=self.catalog.contested()
+        )
+        if party.id is None:
             detail = (
                 f"cannot reply to {parsed.from_!r}: it is a historical address with no attributable agent"
             )
@@ -616,7 +624,9 @@ def _sent_rows(
 def _sent_row(
     record: Record, include_body: bool, contested: legacy_identities.Contested
 ) -> json_rows.SentMessageRow:
-    party = legacy_identities.attribute(record.to, record.to_kind, record.version, None, contested)
+    party = legacy_identities.attribute(
+        record.to, record.to_kind, record.version, owner=None, contested=contested
+    )
     return json_rows.SentMessageRow(
         record.filename,
         record.ts,

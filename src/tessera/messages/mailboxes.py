@@ -1,4 +1,4 @@
-"""An agent's inbox and archive.
+"""An agent's inbox and archive: two directories with one file per received message.
 
 Messages arrive atomically, never change, and are moved only by their owner.
 """
@@ -121,8 +121,8 @@ class Boxes:
         if not archive and self.archive is not None:
             # Scan the archive only as long as that is cheaper than looking up each name in it.
             archived = list(islice(self.archive.scan(), len(names)))
-            is_whole = len(archived) < len(names)
-            names -= set(archived if is_whole else filter(self.archive.has, names))
+            scanned_whole_archive = len(archived) < len(names)
+            names -= set(archived if scanned_whole_archive else filter(self.archive.has, names))
         return sorted(names)
 
     def message(self, filename: str, *, archive: bool = False) -> bytes | None:

@@ -1,4 +1,4 @@
-"""Validation and formatting of filenames, ids, addresses, keys and header values. Performs no I/O."""
+"""Validate and format the filenames, ids, addresses, keys and header values of agents' mail, without I/O."""
 
 from __future__ import annotations
 

@@ -4,6 +4,9 @@ Order matters. A message's content is durable before the recipient can see it, a
 after delivery. If the process crashes at any point, the next send first completes the interrupted one, using
 the saved filename and content. `states.PUBLICATION` lists the transitions.
 
+The steps write to the sender's ledger, whose files `ledger.py` describes. A row is the saved copy of a
+message, a node is its entry in the hash chain, and a receipt maps its idempotency key to it.
+
 Why: docs/decisions/messages.md#recovery-repeats-the-send
 """
 
@@ -68,7 +71,7 @@ def open_coverage(ledger: Ledger, runtime: Runtime) -> ledger_documents.Index:
         ledger.tip(index)
         return index
     ledger.require_empty()
-    index = ledger_documents.Index(1, runtime.now_us() // 1_000, 0, None)
+    index = ledger_documents.Index(version=1, since=runtime.now_us() // 1_000, count=0, tip=None)
     ledger.sent.create(INDEX, ledger_documents.canonical_bytes(index))
     runtime.crash_point("message.coverage")
     return index
@@ -108,13 +111,13 @@ def recover(
     _sweep(ledger, owner, everywhere=intent.open)
     committed = _committed(ledger, index, intent)
     if committed is not None:
-        ledger.sent.sync_file(INDEX)  # The writer may have crashed before syncing the head.
-        run_steps(Publication(ledger, index, committed, None), runtime, "committed")
+        ledger.sent.sync_file(INDEX)  # The writer may have crashed before syncing it.
+        run_steps(Publication(ledger, index, committed, recipient=None), runtime, state="committed")
         return index, intent.record
     if intent.record is None:
         return index, None
     intent.require_consistent()
-    publication = Publication(ledger, index, intent.record, None)
+    publication = Publication(ledger, index, intent.record, recipient=None)
     row = ledger.row(intent.record.filename)
     if row is not None:
         if row != intent.record:
@@ -196,7 +199,7 @@ def commit_head(publication: Publication) -> None:
             f"{publication.ledger.sent.where(INDEX)} is damaged: its message count would exceed 64 bits"
         )
     publication.index = ledger_documents.Index(
-        1, publication.index.since, node.ordinal, ledger_documents.digest(node)
+        version=1, since=publication.index.since, count=node.ordinal, tip=ledger_documents.digest(node)
     )
     publication.ledger.sent.replace(INDEX, ledger_documents.canonical_bytes(publication.index))
 
@@ -227,6 +230,7 @@ def clear_active(publication: Publication) -> None:
     publication.ledger.sent.remove(ACTIVE)
 
 
+# For each state, the step to run next and the state that follows it.
 STEPS: Final[dict[str | None, tuple[Callable[[Publication], None], str]]] = {
     NEW: (reserve, "reserved"),
     "reserved": (activate, "active"),

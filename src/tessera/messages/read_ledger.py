@@ -5,6 +5,9 @@ unreadable.
 
 The messages are streamed, so that memory does not grow with the ledger. To find stray files without
 remembering every name, a checksum of the names in each directory is compared with one of the expected names.
+
+`ledger.py` describes the files. A row is the saved copy of a message, a receipt maps its idempotency key to
+it, and the `Intent` is the saved state of an unfinished send.
 """
 
 from __future__ import annotations
@@ -134,12 +137,12 @@ def _walk(ledger: Ledger, summarize: Callable[[Iterable[Record]], Summary]) -> H
     chain = _Chain(ledger, index, intent)
     rows = chain.rows()
     summary = summarize(rows)
-    deque(rows, maxlen=0)  # validate what `summarize` has left
-    is_cleanup = _is_cleanup(ledger, intent, chain)
+    deque(rows, maxlen=0)  # exhaust the iterator, to validate the rows that `summarize` did not read
+    is_cleanup = _only_cleanup_remains(ledger, intent, chain)
     _check_intent(intent, chain)
     chain.check_directories()
     partial = intent.open and not is_cleanup
-    return History(Partial(index.since, 1) if partial else Since(index.since), summary)
+    return History(Partial(index.since, pending=1) if partial else Since(index.since), summary)
 
 
 class _Chain:
@@ -163,7 +166,8 @@ class _Chain:
         active = self._intent.active
         for name, row in _entries(self._ledger, self._index):
             self.newest = self.newest or row
-            self.has_active |= active is not None and active.filename == row.filename
+            if active is not None and active.filename == row.filename:
+                self.has_active = True
             for directory, stem in self._files(name, row):
                 self._checksums[directory] += _checksum(stem)
             yield row
@@ -205,8 +209,8 @@ class _Chain:
         expected = Counter(stem for place, stem in files if place == directory)
         if repeated := [stem for stem, times in expected.items() if times > 1]:
             return f"the history of sent messages is damaged, because it lists a message twice: {repeated[0]}"
-        found = ledger.stems(directory, _LABELS[directory])
-        stray = min((stem for stem in found if stem not in expected and stem != unfinished), default=None)
+        on_disk = ledger.stems(directory, _LABELS[directory])
+        stray = min((stem for stem in on_disk if stem not in expected and stem != unfinished), default=None)
         if stray is None:
             return f"the files in {path} changed while they were read: try again"
         if directory == MESSAGES:
@@ -255,7 +259,7 @@ def _entries(ledger: Ledger, index: Index) -> Iterator[tuple[str, Record]]:
         )
 
 
-def _is_cleanup(ledger: Ledger, intent: Intent, chain: _Chain) -> bool:
+def _only_cleanup_remains(ledger: Ledger, intent: Intent, chain: _Chain) -> bool:
     """Return True if a message is recorded as sent, but its copy in `pending/` is not deleted yet."""
     record = intent.record
     if record is None or intent.active is not None or ledger.row(record.filename) is None:
@@ -302,7 +306,10 @@ def _has_receipt(ledger: Ledger, intent: Intent, row: Record) -> bool:
     name = receipt_name(row)
     receipt = ledger.receipt(name)
     if receipt is None:
-        if any(each is not None and each.filename == row.filename for each in (intent.active, intent.record)):
+        if any(
+            unfinished is not None and unfinished.filename == row.filename
+            for unfinished in (intent.active, intent.record)
+        ):
             return False
         raise LedgerDamaged(
             f"the file that records the idempotency key of message {row.filename} is missing: expected "
@@ -329,8 +336,17 @@ def _report(catalog: Catalog, subject: Subject, contested: legacy_identities.Con
     try:
         history = read(catalog, subject, audited)
     except TesseraError as error:
-        return AgentReport(agent.known_id, agent.bus_address, False, None, 0, error.detail)
-    return AgentReport(agent.known_id, agent.bus_address, True, history.coverage, history.summary, None)
+        return AgentReport(
+            agent.known_id, agent.bus_address, ok=False, coverage=None, messages=0, error=error.detail
+        )
+    return AgentReport(
+        agent.known_id,
+        agent.bus_address,
+        ok=True,
+        coverage=history.coverage,
+        messages=history.summary,
+        error=None,
+    )
 
 
 def _audit(row: Record, owner: str, contested: legacy_identities.Contested) -> None:

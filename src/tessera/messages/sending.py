@@ -3,6 +3,10 @@
 Each send first completes the sender's interrupted send, if there is one. One that cannot be completed blocks
 the sender's later messages, until `abandon` gives up on it.
 
+Mail is kept in files under one directory, the `Catalog`. A `Subject` is an agent with its directory there,
+and a `Book` lists all agents. To publish a message is to deliver it and add its `Record` to the sender's
+ledger of sent messages, by the steps in `publish.py`.
+
 Why: docs/decisions/messages.md#choices-that-the-format-leaves-open
 """
 
@@ -78,7 +82,7 @@ class Sender:
     subject: Subject
     ledger: Ledger
     index: Index
-    contested: legacy_identities.Contested = field(default_factory=dict)
+    contested: legacy_identities.Contested = field(default_factory=dict)  # old names that agents shared
 
 
 def send(catalog: Catalog, book: Book, sender: Subject, to: Subject, draft: Draft) -> str:
@@ -184,17 +188,21 @@ def _recipient_of(
         InvalidState: The record's `to_kind` is not `agent`.
         Unattributed: The record predates agent ids, and its recipient's name is ambiguous.
     """
-    party = legacy_identities.attribute(record.to, record.to_kind, record.version, None, contested)
+    party = legacy_identities.attribute(
+        record.to, record.to_kind, record.version, owner=None, contested=contested
+    )
     if party.id is None:
         raise Unattributed(
             f"{record.to!r} is an old name that two agents shared, so the recipient is unknown"
         )
     if party.kind != "agent":
         raise InvalidState(f"{record.to!r} is a {party.kind} address, not an agent")
-    found = [subject for subject in book.subjects if subject.agent.known_id == party.id]
-    if len(found) != 1:
-        raise LookupError(f"expected one agent with the id {party.id!r} in {catalog}, but found {len(found)}")
-    return found[0]
+    matches = [subject for subject in book.subjects if subject.agent.known_id == party.id]
+    if len(matches) != 1:
+        raise LookupError(
+            f"expected one agent with the id {party.id!r} in {catalog}, but found {len(matches)}"
+        )
+    return matches[0]
 
 
 def _stuck_error(record: Record, reason: str) -> PendingStuck:
@@ -256,7 +264,7 @@ def _duplicate_of(locked: Sender, record: Record, recovered: Record | None) -> s
     only if it matches `recovered`, the message of an interrupted send that was just completed.
     """
     if record.idempotency_key is None:
-        return recovered.filename if recovered and _same_operation(locked, recovered, record) else None
+        return recovered.filename if recovered and _is_same_message(locked, recovered, record) else None
     receipt = locked.ledger.receipt(receipt_name(record))
     if receipt is None:
         return None
@@ -267,28 +275,30 @@ def _duplicate_of(locked: Sender, record: Record, recovered: Record | None) -> s
             f"{locked.ledger.sent.path}/keys/{receipt_name(record)}.json points to "
             f"messages/{receipt.filename}.json, which is missing or modified"
         )
-    if not _same_operation(locked, row, record):
+    if not _is_same_message(locked, row, record):
         raise IdempotencyConflict(
             "the idempotency key was already used for a different message: choose a new key"
         )
     return row.filename
 
 
-def _same_operation(locked: Sender, earlier: Record, record: Record) -> bool:
+def _is_same_message(locked: Sender, earlier: Record, record: Record) -> bool:
     """Return True if two records have the same sender, recipient and content.
 
     Agents are compared by id, so a retry still matches after an agent's address changes. The rendered text is
     not compared, because it contains addresses.
     """
-    return _operation(locked, earlier) == _operation(locked, record)
+    return _compared_fields(locked, earlier) == _compared_fields(locked, record)
 
 
-def _operation(locked: Sender, record: Record) -> tuple[object, ...]:
+def _compared_fields(locked: Sender, record: Record) -> tuple[object, ...]:
     owner = locked.subject.agent.known_id
     contested = locked.contested
     return (
         legacy_identities.attribute(record.from_, record.from_kind, record.version, owner, contested),
-        legacy_identities.attribute(record.to, record.to_kind, record.version, None, contested),
+        legacy_identities.attribute(
+            record.to, record.to_kind, record.version, owner=None, contested=contested
+        ),
         record.subject,
         record.in_reply_to,
         record.tags,

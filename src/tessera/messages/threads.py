@@ -1,4 +1,8 @@
-"""Conversations and the newest messages, collected from all agents' mailboxes."""
+"""Conversations and the newest messages, collected from all agents' mailboxes.
+
+The `Catalog` is the directory of all mail. A `Subject` is an agent with its mailboxes, and not a message's
+subject line. A message's filename is its id, and sorts by time.
+"""
 
 from __future__ import annotations
 
@@ -78,17 +82,18 @@ def newest(catalog: Catalog, names: Collection[str], limit: int) -> Log:
     log = Log()
     for box in _every_box(catalog, log.unreadable):
         recipient = box.subject.agent.shown
-        is_own = not names or recipient in names
+        wants_whole_box = not names or recipient in names
         oldest_kept = log.messages[0][0] if len(log.messages) == limit else ""
-        unread = box.filenames
-        found: list[tuple[str, str, Parsed]] = []
-        while unread and unread[-1] >= oldest_kept and len(found) < limit:
-            filename = unread.pop()
-            if (parsed := box.read(filename)) is not None and (is_own or parsed.from_ in names):
-                found.append((filename, recipient, parsed))
-        log.messages = sorted(log.messages + found, key=lambda message: message[0])[-limit:]
-        log.total += len(found) + (len(unread) if is_own else 0)
-        log.is_exact &= is_own or not unread
+        unexamined = box.filenames
+        matches: list[tuple[str, str, Parsed]] = []
+        while unexamined and unexamined[-1] >= oldest_kept and len(matches) < limit:
+            filename = unexamined.pop()
+            if (parsed := box.read(filename)) is not None and (wants_whole_box or parsed.from_ in names):
+                matches.append((filename, recipient, parsed))
+        log.messages = sorted(log.messages + matches, key=lambda message: message[0])[-limit:]
+        log.total += len(matches) + (len(unexamined) if wants_whole_box else 0)
+        if unexamined and not wants_whole_box:
+            log.is_exact = False
     return log
 
 
