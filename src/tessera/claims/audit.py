@@ -5,6 +5,9 @@ with the claims in the store.
 
 The log shows agent ids and task ids only as keyed hashes. To match them to the real ids, an outside auditor
 also needs the workspace's secret.
+
+The functions that return `Operation` are generators. They yield steps, such as a transaction, and receive
+each step's result (see `storage/operations.py`).
 """
 
 from __future__ import annotations
@@ -73,14 +76,14 @@ def verify_topics(
     topics: list[LocatedTopic] = yield ReadStep(Guarded(topics_to_verify), topic_id)
     if topic_id is not None and not topics:
         raise NotFound("this store has no topic (audit log) with that id: omit the id to verify all topics")
-    found = []
+    results = []
     for located in topics:
         topic_log = log_for(log, located.is_local)
         if topic_log is None:
-            found.append(_unread(located.topic))
+            results.append(_unread(located.topic))
         else:
-            found.append((yield from _verify_topic(located.topic, topic_log, progress)))
-    return TopicsVerified(ok=not any(result.finding or result.unread for result in found), topics=found)
+            results.append((yield from _verify_topic(located.topic, topic_log, progress)))
+    return TopicsVerified(ok=not any(result.finding or result.unread for result in results), topics=results)
 
 
 def _unread(topic: RoleTopic) -> TopicVerified:
@@ -239,10 +242,10 @@ def topic_of_role(
     """
     if request.workspace_id is not None:
         workspaces.require_workspace(tx, caller, request.workspace_id)
-    found: list[RoleTopic] = tx.all(
+    topics: list[RoleTopic] = tx.all(
         "topics_of_role_id", role_id=request.role_id, workspace_id=request.workspace_id or caller.workspace_id
     )
-    visible = [topic for topic in found if sees_workspace(caller, topic.workspace_id)]
+    visible = [topic for topic in topics if sees_workspace(caller, topic.workspace_id)]
     if not visible:
         raise NotFound("the role does not exist")
     if len(visible) > 1:

@@ -147,10 +147,10 @@ def decode(message: bytes) -> LiteClaim | None:
     A message is invalid if it has unknown, missing, repeated or reordered fields. It is also invalid if it
     contains whitespace, encodes a value in a non-canonical way, or exceeds `TOPIC_MESSAGE_BYTES_MAX`.
     """
-    found = _MESSAGE.fullmatch(message.decode("ascii", "replace"))
-    if found is None or len(message) > TOPIC_MESSAGE_BYTES_MAX:
+    match = _MESSAGE.fullmatch(message.decode("ascii", "replace"))
+    if match is None or len(message) > TOPIC_MESSAGE_BYTES_MAX:
         return None
-    claim_id, workspace, queue, role, task, agent, token, seconds, key, created_at = found.groups()
+    claim_id, workspace, queue, role, task, agent, token, seconds, key, created_at = match.groups()
     fencing_token = int(token)
     lease_seconds = int(seconds)
     if fencing_token > INTEGER_MAX or lease_seconds > INTEGER_MAX:

@@ -8,6 +8,11 @@ midway, `recover_claims` finishes the claim later.
 Each response is stored for a limited time. During that time, a request with the same idempotency key gets the
 stored response instead of claiming another task.
 
+These are lite claims, for the queues of a workspace (a tenant). Each agent role has its own log, called a
+topic, in the store or on the public Hedera ledger. Hedera is read through a mirror node, which can lag. The
+functions that return `Operation` are generators. They yield steps, such as a transaction, and receive each
+step's result (see `storage/operations.py`).
+
 See docs/decisions/lite-claims.md#a-claim-has-three-steps.
 """
 
@@ -154,11 +159,11 @@ def claim_task(request: ClaimTask, log: OrderedLog = LOCAL) -> Operation[ClaimAn
 
 def _claim(request: ClaimRequest, log: OrderedLog) -> Operation[ClaimAnswer]:
     tried: tuple[int, ...] = ()
-    last: str | None = None
+    last_claim_id: str | None = None
     checked: tuple[str, ...] = ()
     for _ in range(CLAIM_POLLS_MAX):
         reserved: Reserved | Unchecked | Pending | ClaimAnswer = yield VerbStep(
-            _RESERVE, Reserve(request, tried, last, log.is_local, log.contests, checked)
+            _RESERVE, Reserve(request, tried, last_claim_id, log.is_local, log.contests, checked)
         )
         if isinstance(reserved, Unchecked):
             if not (yield from log.is_current(reserved.topic_id, reserved.after)):
@@ -180,7 +185,7 @@ def _claim(request: ClaimRequest, log: OrderedLog) -> Operation[ClaimAnswer]:
         if settled.why == "inactive_agent":
             return Rejected("inactive_agent", retryable=False)
         tried = (*tried, reserved.claim.serial)
-        last = reserved.claim.claim_id
+        last_claim_id = reserved.claim.claim_id
     return _BUSY if log.is_local else _MIRROR_BEHIND
 
 
@@ -192,7 +197,7 @@ def _contend(reserved: Reserved, log: OrderedLog) -> Operation[Settled | None]:
     """
     claim = reserved.claim
     if reserved.accounts and (yield from log.payer()) not in reserved.accounts:
-        yield VerbStep(settle_claim, Settle(claim.claim_id, None, None))
+        yield VerbStep(settle_claim, Settle(claim.claim_id, proof=None, winner=None))
         raise Unavailable(
             "cannot claim the task, because the account that Tessera uses to log claims is not on the "
             "agent role's allowlist: add the account's id to the role's `accounts`",
@@ -202,7 +207,7 @@ def _contend(reserved: Reserved, log: OrderedLog) -> Operation[Settled | None]:
         entered = yield from log.enter(claim.topic_id, claim.message.encode(), claim.after_sequence)
     except TesseraError as error:
         if error.definite:
-            yield VerbStep(settle_claim, Settle(claim.claim_id, None, None))
+            yield VerbStep(settle_claim, Settle(claim.claim_id, proof=None, winner=None))
         raise
     proof, rows = entered
     if rows is None:
@@ -311,6 +316,7 @@ def _decide(
     if not isinstance(task, TaskRow):
         return task
     if briefs.intact(tx, task) is None:
+        # The task's input is corrupt. The engine dead-letters the task, then runs the operation again.
         raise Overdue(partial(overdue.dead_letter_unreadable, task.serial))
     return _build_claim(tx, runtime, caller, target, task, reserve)
 
@@ -322,30 +328,26 @@ def _candidate(
     capabilities = frozenset(decode_names(agent.capabilities))
     if target.task is not None:
         required: RequirementRow = tx.one("requirement_numbered", requirement=target.task.requirement)
-        lacking = unmet_requirement(
-            required.role_id, decode_names(required.capabilities), roles, capabilities
-        )
-        if lacking is not None:
-            return Rejected(lacking, retryable=False)
-        free = target.task.state == READY and target.task.due is None and not target.queue.paused
-        return target.task if free else _no_task(tx, target, reserve)
-    wanted: list[RequirementRow] = tx.all("requirements_of_queue", queue=target.queue.queue)
-    lacking_all = [
+        unmet = unmet_requirement(required.role_id, decode_names(required.capabilities), roles, capabilities)
+        if unmet is not None:
+            return Rejected(unmet, retryable=False)
+        is_available = target.task.state == READY and target.task.due is None and not target.queue.paused
+        return target.task if is_available else _no_task(tx, target, reserve)
+    requirements: list[RequirementRow] = tx.all("requirements_of_queue", queue=target.queue.queue)
+    checked = [
         (entry, unmet_requirement(entry.role_id, decode_names(entry.capabilities), roles, capabilities))
-        for entry in wanted
+        for entry in requirements
     ]
-    if wanted and all(lacking == "role_not_assigned" for _, lacking in lacking_all):
+    if requirements and all(unmet == "role_not_assigned" for _, unmet in checked):
         return Rejected("role_not_assigned", retryable=False)
     if target.queue.paused:
         return _no_task(tx, target, reserve)
-    numbers = [entry.requirement for entry, lacking in lacking_all if lacking is None]
-    found = _first_task(tx, numbers, reserve.tried)
-    if found is not None:
-        return found
-    lacking_capability = [
-        entry.requirement for entry, lacking in lacking_all if lacking == "missing_capability"
-    ]
-    if not reserve.tried and _first_task(tx, lacking_capability, ()) is not None:
+    met = [entry.requirement for entry, unmet in checked if unmet is None]
+    task = _first_task(tx, met, reserve.tried)
+    if task is not None:
+        return task
+    lacking_capability = [entry.requirement for entry, unmet in checked if unmet == "missing_capability"]
+    if not reserve.tried and _first_task(tx, lacking_capability, tried=()) is not None:
         return Rejected("missing_capability", retryable=False)
     return _no_task(tx, target, reserve)
 
@@ -359,10 +361,10 @@ def _first_task(tx: Transaction, requirements: list[int], tried: tuple[int, ...]
     if len(requirements) == 1:
         statement = "head_to_win"
         params = dict(requirement=requirements[0])
-    for contested in (0, 1):
-        found: TaskRow | None = tx.one(statement, contested=contested, tried=json_text(list(tried)), **params)
-        if found is not None:
-            return found
+    for contested in (0, 1):  # 1 also allows tasks with a claim in progress
+        task: TaskRow | None = tx.one(statement, contested=contested, tried=json_text(list(tried)), **params)
+        if task is not None:
+            return task
     return None
 
 
@@ -387,6 +389,7 @@ def _build_claim(
     role: RoleRow = tx.one("role_named", workspace_id=target.workspace_id, role_id=required.role_id)
     workspace: WorkspaceRow = tx.one("workspace_named", workspace_id=target.workspace_id)
     commitments = Commitments(bytes.fromhex(workspace.secret))
+    # A local topic has the id that is derived from its role.
     if reserve.is_local != (role.topic_id == commitments.topic(role.role_id)):
         raise Unavailable(_OTHER_LOG, definite=True)
     token = task.fencing_token + 1

@@ -5,10 +5,15 @@ the signed message, and cannot create duplicates. When Hedera accepts a message,
 number. The timestamp becomes available from the mirror node a few seconds later.
 
 Every message costs a fee, and is useless unless it can be read back. `is_current` therefore tests the mirror
-before a claim, and `enter` records in the store which message the mirror still owes.
+before a claim, and `enter` records in the store any sent message that the mirror has not shown yet
+(the "owed" message).
 
 Retries happen here, not in Hedera's SDK. Avoid passing on the SDK's error messages, because they can contain
 private keys.
+
+A topic is one ordered stream of messages, and a `Proof` is a message's position and hash in it. The functions
+that return `Operation` are generators. They yield steps, such as a transaction, and receive each step's
+result (see `storage/operations.py`).
 """
 
 from __future__ import annotations
@@ -66,7 +71,7 @@ class HederaLog:
         self._runtime = runtime
 
     def is_current(self, topic_id: str, after: int) -> Operation[bool]:
-        """Return False if the mirror node still lacks a message that an earlier claim waited for in vain.
+        """Return False if the mirror node still lacks a message that an earlier claim could not read back.
 
         Raises `Unavailable` if the mirror fails, or shows another network's messages.
         """
@@ -115,7 +120,7 @@ class HederaLog:
 
     def payer(self) -> Operation[str]:
         """Return the id of the Hedera account that sends this store's messages and pays their fees."""
-        yield from ()
+        yield from ()  # makes this a generator, as `OrderedLog` requires
         return self._network.account
 
     def make_topic(self) -> Operation[str]:
@@ -167,7 +172,7 @@ class HederaLog:
         if row is not None:
             return _proof(topic_id, signed, row.sequence_number, row.running_hash, row.consensus_timestamp)
         if placed is not None:
-            return _proof(topic_id, signed, placed.sequence_number, placed.running_hash, None)
+            return _proof(topic_id, signed, placed.sequence_number, placed.running_hash, stamp=None)
         raise Unavailable(
             "Hedera did not confirm whether it accepted the claim: retry with the same idempotency key"
         )
@@ -233,7 +238,7 @@ def _record_owed(topic_id: str, placed: Placed) -> Operation[None]:
     """Record a message that the mirror must show before any process sends another to its topic."""
     try:
         yield from hedera_mirror.save_state(f"owes {topic_id}", placed)
-    except TesseraError as error:  # it must not pass for a failure to append
+    except TesseraError as error:  # the caller would mistake it for a failure to append
         log.warning("could not record that the mirror node lacks a message: %s", error.detail)
 
 

@@ -4,6 +4,9 @@ This API provides both a message's content and the account that sent it.
 
 After a failure, requests back off exponentially. The backoff is kept in the store and shared by all of its
 processes, because each command that claims a task is a new process.
+
+A topic is one ordered stream of messages. The functions that return `Operation` are generators. They yield
+steps, such as a transaction, and receive each step's result (see `storage/operations.py`).
 """
 
 from __future__ import annotations
@@ -131,10 +134,10 @@ class Mirror:
     def public_key(self, entity: str) -> str:
         """Return the key that signs for `accounts/ID` or `topics/ID` in hex, or "" if there is none."""
         try:
-            found = self._get(entity, _Entity)
+            document = self._get(entity, _Entity)
         except _UnknownEntity:
             return ""
-        key = found.key or found.submit_key
+        key = document.key or document.submit_key
         return "" if key is None else key.key
 
     def close(self) -> None:
@@ -261,7 +264,7 @@ class MirrorBackoff:
         return result
 
     def shared(self, request: Callable[[], Answer]) -> Operation[Answer]:
-        """Run `request` as `call` does, and exchange the pause with the store's other processes."""
+        """Run `request` as `call` does, but load the pause from the store first, and save any change."""
         stored = (yield from load_state(self._name, Pause)) or Pause()
         with self._lock:
             self._pause = max(self._pause, stored)
@@ -280,10 +283,12 @@ class MirrorBackoff:
     def _pause_after(self, error: MirrorError) -> Pause:
         with self._lock:
             now_us = self._now_us()
-            asked = retry_after_seconds(error.retry_header, now_us // SECOND_US) or 0
+            requested_seconds = retry_after_seconds(error.retry_header, now_us // SECOND_US) or 0
             # Requests that fail together count as one failure.
             backoff = self._pause.seconds_left(now_us) or min(2 * self._pause.seconds, BACKOFF_SECONDS_MAX)
-            self._pause = Pause(now_us, max(1, backoff, min(asked, RETRY_AFTER_SECONDS_MAX)), error.failure)
+            self._pause = Pause(
+                now_us, max(1, backoff, min(requested_seconds, RETRY_AFTER_SECONDS_MAX)), error.failure
+            )
             logger.warning("the Hedera mirror node %s; pausing for %d s", error.failure, self._pause.seconds)
             return self._pause
 

@@ -1,4 +1,8 @@
-"""Access to a Hedera network through its SDK, which is optional."""
+"""Send messages to Hedera, a public ledger, through its SDK, which is an optional dependency.
+
+Tessera can log agents' task claims there. A topic is an ordered stream of messages, and the payer is the
+account that signs them and pays their fees, in the currency hbar. `hedera_log.py` handles retries.
+"""
 
 from __future__ import annotations
 
@@ -142,9 +146,13 @@ class Network:
             if self._submit_key is not self._key:
                 transaction.sign(self._submit_key.for_entity(f"topics/{topic_id}"))
             for_nodes.append(transaction)
-        begin = transaction_id.valid_start.nanos % len(nodes)  # vary the first node to spread the load
-        start = f"{transaction_id.valid_start.seconds}.{transaction_id.valid_start.nanos:09d}"
-        return Signed(for_nodes[begin:] + for_nodes[:begin], f"{transaction_id.account_id}@{start}", start)
+        first_node = transaction_id.valid_start.nanos % len(nodes)  # vary the first node to spread the load
+        valid_start = f"{transaction_id.valid_start.seconds}.{transaction_id.valid_start.nanos:09d}"
+        return Signed(
+            for_nodes[first_node:] + for_nodes[:first_node],
+            f"{transaction_id.account_id}@{valid_start}",
+            valid_start,
+        )
 
     def _message(self, topic_id: str, message: bytes) -> Any:
         transaction = TopicMessageSubmitTransaction(

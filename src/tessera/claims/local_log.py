@@ -3,6 +3,10 @@
 The message format and hash chain match those of the public Hedera ledger, so the same tools verify both.
 Unlike on Hedera, the store's operator could rewrite the log. To detect that, an auditor must have saved an
 earlier hash.
+
+A topic is one ordered stream of messages, a `Proof` is a message's position and hash in it, and the payer is
+Hedera's name for the sending account. The functions that return `Operation` are generators. They yield steps,
+such as a transaction, and receive each step's result (see `storage/operations.py`).
 """
 
 from __future__ import annotations
@@ -104,19 +108,19 @@ def append_messages(
     by_topic = group_by((request for _, request in requests), lambda request: request.topic_id)
     tails = {topic_id: _TopicTail(tx, topic_id, group) for topic_id, group in by_topic.items()}
     latest_ns = max(tail.latest_ns for tail in tails.values())
-    placed = []
+    new_rows = []
     for _, request in requests:
         latest_ns = max(tx.now * MICROSECOND_NS, latest_ns + 1)
-        placed.append(tails[request.topic_id].put(request.message, latest_ns))
+        new_rows.append(tails[request.topic_id].put(request.message, latest_ns))
     results = [
         (_proof(row), tails[row.topic_id].since(request.after, row.sequence_number))
-        for row, (_, request) in zip(placed, requests, strict=True)
+        for row, (_, request) in zip(new_rows, requests, strict=True)
     ]
     runtime.crash_point("append_message.read")
 
     for tail in tails.values():
         tail.save(tx)
-    tx.save_all("add_topic_message", placed)
+    tx.save_all("add_topic_message", new_rows)
     runtime.crash_point("append_message.written")
     return results
 
@@ -138,13 +142,13 @@ class _TopicTail:
         self.latest_ns = head.latest_ns or 0
         self._topic_id = topic_id
         self._payer = _account_of(head.store_id)
-        self._before = self._number = head.sequence_number or 0
+        self._stored_number = self._number = head.sequence_number or 0
         self._running_hash = head.running_hash or GENESIS
         self._consensus_ns = 0
-        wanted = [self._before, *(request.after for request in requests if request.after is not None)]
-        self._loaded_after = max(min(wanted), self._before - ROWS_PER_APPEND_MAX)
+        wanted = [self._stored_number, *(request.after for request in requests if request.after is not None)]
+        self._loaded_after = max(min(wanted), self._stored_number - ROWS_PER_APPEND_MAX)
         self._rows: list[TopicMessage] = []
-        if self._loaded_after < self._before:
+        if self._loaded_after < self._stored_number:
             self._rows += _read(tx, topic_id, self._loaded_after, ROWS_PER_APPEND_MAX)
 
     def put(self, message: bytes, consensus_ns: int) -> _Placed:
@@ -174,8 +178,8 @@ class _TopicTail:
             consensus_ns=self._consensus_ns,
             running_hash=self._running_hash,
         )
-        if self._before:
-            tx.write("move_topic", before=self._before, **last)
+        if self._stored_number:
+            tx.write("move_topic", before=self._stored_number, **last)
         else:
             tx.write("add_topic", **last)
 

@@ -1,6 +1,10 @@
 """The interface of the append-only log that records which agent claimed a task first.
 
 The log is kept either in the store's own tables or on Hedera, a public ledger.
+
+It consists of topics, which are ordered streams of messages. A `Proof` is a message's position and hash in
+its topic. The functions that return `Operation` are generators. They yield steps, such as a transaction, and
+receive each step's result (see `storage/operations.py`).
 """
 
 from __future__ import annotations

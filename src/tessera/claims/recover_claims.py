@@ -5,6 +5,10 @@ Recovery reads the log to learn whether an interrupted claim arrived and came fi
 
 Each claim is stored with the position and hash of its log entry, called its proof. A proof's status is
 `pending` until the entry has been read back and checked.
+
+A topic is the log of one agent role. To settle a claim is to store its outcome. The functions that return
+`Operation` are generators. They yield steps, such as a transaction, and receive each step's result (see
+`storage/operations.py`).
 """
 
 from __future__ import annotations
@@ -154,7 +158,7 @@ def _settlement(claim: ClaimRow, rows: list[TopicMessage], trusted: list[str]) -
     """
     message = decode(claim.message.encode())
     if message is None or not rows or not _is_claim_message(claim, rows[-1], trusted):
-        return Settle(claim.claim_id, None, None)
+        return Settle(claim.claim_id, proof=None, winner=None)
     won = winner(rows, trusted, message.task, message.fencing_token)
     return Settle(claim.claim_id, _proof(rows[-1]), None if won is None else won.claim.claim_id)
 
@@ -164,7 +168,7 @@ def _proof(row: TopicMessage) -> Proof:
 
     The proof's status is `pending` until `_verify_proofs` has checked it against the log's hash chain.
     """
-    first = None if row.chunk_info is None else row.chunk_info.initial_transaction_id
+    initial_id = None if row.chunk_info is None else row.chunk_info.initial_transaction_id
     return Proof(
         status="pending",
         topic_id=row.topic_id,
@@ -173,8 +177,8 @@ def _proof(row: TopicMessage) -> Proof:
         running_hash=b64encode(row.running_hash).decode(),
         transaction_id=(
             f"{row.payer_account_id}@{row.consensus_timestamp}"
-            if first is None
-            else f"{first.account_id}@{first.transaction_valid_start}"
+            if initial_id is None
+            else f"{initial_id.account_id}@{initial_id.transaction_valid_start}"
         ),
     )
 
@@ -233,10 +237,10 @@ def _verify_topic_proofs(topic_id: str, ordered_log: OrderedLog) -> Operation[in
         if not pending.proofs:
             return verified
         chain = _chain(topic_id, pending.start)
-        found, is_complete = yield from _check_proofs(chain, pending.proofs, ordered_log)
-        if found:
-            yield VerbStep(Guarded(note_verified), found)
-            verified += len(found)
+        matching, is_complete = yield from _check_proofs(chain, pending.proofs, ordered_log)
+        if matching:
+            yield VerbStep(Guarded(note_verified), matching)
+            verified += len(matching)
         if not is_complete:
             return verified
         after = pending.proofs[-1].sequence_number
@@ -252,22 +256,23 @@ def _check_proofs(
     """
     wanted = {proof.sequence_number: proof for proof in proofs}
     last = proofs[-1].sequence_number
-    found: list[VerifiedProof] = []
+    verified: list[VerifiedProof] = []
     while (before := chain.sequence_number) < last:
         page = yield from ordered_log.read(chain.topic_id, before, min(PAGE_MAX, last - before))
         if not page:
-            return found, False
+            return verified, False
         broken = yield Work(partial(chain.follow, page))
+        # `follow` has advanced the chain over the valid rows only.
         for row in page[: chain.sequence_number - before]:
             proof = wanted.get(row.sequence_number)
             if proof is not None and _matches(proof, row):
-                found.append(VerifiedProof(proof.claim_id, row.consensus_timestamp))
+                verified.append(VerifiedProof(proof.claim_id, row.consensus_timestamp))
         if broken is not None:
             logger.error(
                 "topic %s is broken: row %d %s", chain.topic_id, broken.sequence_number, broken.reason
             )
-            return found, False
-    return found, True
+            return verified, False
+    return verified, True
 
 
 def _matches(proof: PendingProof, row: TopicMessage) -> bool:

@@ -23,10 +23,11 @@ from tessera.claims.models import TopicMessage
 from tessera.claims.running_hash import SECOND_NS, nanoseconds
 from tessera.core.timestamps import instant_us
 
+# The states of a stored claim: in progress, won, lost to a rival, or ended for another reason.
 RESERVED, CLAIMED, MISSED, VOID = range(4)
 CLAIM_STATES: Final = ("reserved", "claimed", "missed", "void")
 CLAIM_MESSAGE_SECONDS_MAX: Final = 180  # a claim message that takes longer to reach the log can never win
-Contest = tuple[str, int]  # the task's commitment, the fencing token
+Contest = tuple[str, int]  # the task's hashed id (its commitment) and the fencing token
 _LATE_NS = CLAIM_MESSAGE_SECONDS_MAX * SECOND_NS
 
 

@@ -1,6 +1,10 @@
 """The last step of a claim: grant the lease, or record that the agent did not get the task.
 
 Competing agents have each written a claim to a shared log. The agent with the earliest entry gets the task.
+
+A stored claim starts as `RESERVED`, and settling makes it `CLAIMED` (it won), `MISSED` (it is in the log, but
+did not win) or `VOID` (any other outcome). Its proof is the position and hash of its log entry. The brief is
+the task's input.
 """
 
 from __future__ import annotations
@@ -27,7 +31,7 @@ from tessera.queue.state import briefs, tasks, transitions
 from tessera.queue.state.briefs import Brief
 from tessera.storage.port import Overdue, Transaction
 
-WRITE = "claim_arbitration_write"
+WRITE = "claim_arbitration_write"  # the type of the usage event that is recorded for each logged claim
 LossReason = Literal["lost", "gone", "unauthorized", "inactive_agent"]
 
 
@@ -64,19 +68,20 @@ def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Sett
     """
     claim: ClaimRow = tx.one("claim_named", claim_id=settle.claim_id)
     if claim.state != RESERVED:
-        return Settled(claim.state, None, "gone")
+        return Settled(claim.state, why="gone")
     task: TaskRow = tx.one("task_numbered", serial=claim.serial)
     queue = tasks.queue_of(tx, task)
     is_open = task.state == READY and task.fencing_token + 1 == claim.fencing_token
-    request = _request(tx, claim)
-    why = _loss_reason(tx, claim, task, queue, settle, is_open and request is not None)
+    idempotency_record = _request(tx, claim)
+    why = _loss_reason(tx, claim, task, queue, settle, is_wanted=is_open and idempotency_record is not None)
     brief = briefs.intact(tx, task) if why is None else None
     if why is None and brief is None:
+        # The task's input is corrupt. The engine dead-letters the task, then runs this function again.
         raise Overdue(partial(overdue.dead_letter_unreadable, task.serial))
     # If the winner is refused the lease, its entry is still first in the log, so no rival can win. A claim
     # that went missing could likewise turn up first. In both cases, the fencing token is incremented below.
     # Claims name the token that they compete for, so this cancels them all and starts a new contest.
-    voids = is_open and (settle.proof is None or why not in (None, "lost"))
+    cancels_contest = is_open and (settle.proof is None or why not in (None, "lost"))
     if why is None:
         state = CLAIMED
     elif why == "lost" and settle.proof is not None:
@@ -84,8 +89,8 @@ def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Sett
     else:
         state = VOID
     after = _settled(claim, state, tx.now, settle.proof, runtime)
-    won = transitions.won(task, tx.now, claim.agent_id, claim.key_id, claim.lease_seconds)
-    answer = None if brief is None else claimed_response(tx, won, after, brief)
+    leased_task = transitions.won(task, tx.now, claim.agent_id, claim.key_id, claim.lease_seconds)
+    answer = None if brief is None else claimed_response(tx, leased_task, after, brief)
     runtime.crash_point("settle_claim.read")
 
     tx.save("settle_claim", after)
@@ -100,10 +105,10 @@ def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Sett
             at=tx.now,
         )
     if answer is not None:
-        assert request is not None
-        tx.save("save_request", replace(request, until=tx.now + CLAIM_REPLAY_SECONDS * SECOND_US))
-        tasks.move(tx, task, won, "claimed", claim.key_id, claim_id=claim.claim_id)
-    elif voids:
+        assert idempotency_record is not None
+        tx.save("save_request", replace(idempotency_record, until=tx.now + CLAIM_REPLAY_SECONDS * SECOND_US))
+        tasks.move(tx, task, leased_task, "claimed", claim.key_id, claim_id=claim.claim_id)
+    elif cancels_contest:
         tasks.save(tx, transitions.voided(task, tx.now))
         tx.event("contest_voided", task.queue, task.task_id, fencing_token=claim.fencing_token)
     runtime.crash_point("settle_claim.written")

@@ -1,6 +1,7 @@
 """Audit a log of task claims: verify its hash chain and compare it with the stored claims.
 
-Each check returns a description of the first problem that it finds, or None.
+A topic is one ordered stream of log messages, or rows. The claims for one lease on a task form a contest,
+which the earliest wins. Each check returns a description of the first problem that it finds, or None.
 """
 
 from __future__ import annotations
@@ -116,17 +117,17 @@ class TopicCheck:
 
     def _expected_message(self, claim: PlacedClaim) -> LiteClaim:
         """Build the log entry that a stored claim should have, for comparison with the real entry."""
-        of = Commitments(bytes.fromhex(claim.secret)).of
+        hashed = Commitments(bytes.fromhex(claim.secret)).of
         return LiteClaim(
             claim.claim_id,
-            of("workspace", claim.workspace_id),
-            of("queue", claim.queue_id),
-            of("role", claim.role_id),
-            of("task", claim.task_id),
-            of("agent", claim.agent_id),
+            hashed("workspace", claim.workspace_id),
+            hashed("queue", claim.queue_id),
+            hashed("role", claim.role_id),
+            hashed("task", claim.task_id),
+            hashed("agent", claim.agent_id),
             claim.fencing_token,
             claim.lease_seconds,
-            of("idempotency", claim.idempotency_sha256),
+            hashed("idempotency", claim.idempotency_sha256),
             rfc3339(claim.reserved_at),
         )
 
@@ -200,9 +201,9 @@ class Chain:
 
     def _out_of_order(self, rows: Sequence[TopicMessage]) -> Break:
         expected = self.sequence_number + 1
-        found = rows[0].sequence_number
-        if found < expected:
-            return Break(found, f"appears where row {expected} was expected")
+        actual = rows[0].sequence_number
+        if actual < expected:
+            return Break(actual, f"appears where row {expected} was expected")
         if len(rows) > 1 and rows[1].sequence_number == expected:
-            return Break(expected, f"is swapped with row {found}")
-        return Break(expected, f"is missing: found row {found} instead")
+            return Break(expected, f"is swapped with row {actual}")
+        return Break(expected, f"is missing: found row {actual} instead")

@@ -2,6 +2,9 @@
 
 An admin key sees all workspaces. Any other key sees only its own.
 
+A workspace's tasks are called lite tasks. Agents claim them by writing to an ordered log, or topic, of which
+each role has one. The workspace's secret is the key with which ids are hashed for that log.
+
 See docs/decisions/lite-claims.md#visibility.
 """
 
@@ -131,8 +134,11 @@ def _role_row(tx: Transaction, caller: Caller, definition: RoleDefinition) -> Ro
             "topic_id: an existing role cannot switch to another topic (log of claims): omit `topic_id`, "
             "or define a new role"
         )
-    taken: RoleRow | None = tx.one("role_of_topic", topic_id=topic_id)
-    if taken is not None and (taken.workspace_id, taken.role_id) != (request.workspace_id, request.role_id):
+    topic_owner: RoleRow | None = tx.one("role_of_topic", topic_id=topic_id)
+    if topic_owner is not None and (topic_owner.workspace_id, topic_owner.role_id) != (
+        request.workspace_id,
+        request.role_id,
+    ):
         raise IdempotencyConflict(
             "topic_id: another role already logs its task claims to this topic: give each role its own "
             "topic; on Hedera, create one with `tessera lite topic`"
@@ -188,7 +194,7 @@ def define_agent(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
         if role_id not in known:
             raise NotFound(f"role_ids: the role at position {position} does not exist: define it first")
     row: AgentRow | None = tx.one("agent_named", workspace_id=request.workspace_id, agent_id=request.agent_id)
-    before = Agent(request.workspace_id, request.agent_id, [], [], active=True)
+    before = Agent(request.workspace_id, request.agent_id, role_ids=[], capabilities=[], active=True)
     if row is not None:
         before = _agent_model(row)
     role_ids = before.role_ids if request.role_ids is UNSET else request.role_ids
@@ -234,14 +240,15 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request:
         request.required_role_id,
         split.capabilities_text(request.required_capabilities),
     )
-    numbers, missing = split.number_requirements(tx, [requirement_key])
+    requirement_numbers, missing = split.number_requirements(tx, [requirement_key])
     task_id = request.task_id or runtime.new_id("task_")
     task = msgspec.structs.replace(
         new_tasks.build(tx, tasks.fact_values(request), task_id, queue, LITE, READ, brief),
         depends_on=tuple(depends_on),
         pending_deps=sum(state not in ENDED for state in depends_on.values()),
-        requirement=numbers[requirement_key],
+        requirement=requirement_numbers[requirement_key],
     )
+    # A lane is a combination of queue, kind and effect class. Tasks refer to it by number.
     lanes = tasks.missing_lanes(tx, {(queue.queue, LITE, READ)})
     runtime.crash_point("define_lite_task.read")
 
