@@ -66,6 +66,7 @@ class BaseKeeper:
 
     def new_epoch(self) -> Epoch:
         """Invalidate all leases and fencing tokens issued so far, as is needed after a restore."""
+        # There is no replaced store to take used numbers or revoked keys from.
         return self._engine.submit(store_restored, 0, "[]").result()
 
     def make_topic(self) -> MadeTopic:

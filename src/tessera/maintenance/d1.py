@@ -1,4 +1,7 @@
-"""Verify, back up, restore and diagnose a store on Cloudflare D1."""
+"""Verify, back up, restore and diagnose a store on Cloudflare D1.
+
+D1 is Cloudflare's hosted SQLite. To verify or back up a store, it is first copied to a local SQLite file.
+"""
 
 from __future__ import annotations
 
@@ -98,8 +101,9 @@ def restore(
         with closing(SqliteSource(temporary, runtime)) as source, closing(D1Target(url, runtime)) as target:
             migrate_store.move(source, target, runtime, unsound=unsound, on_progress=on_progress)
     with closing(D1Engine(url, runtime)) as engine:
+        # The database was empty, so there are no used numbers or revoked keys to carry over.
         epoch: Epoch = engine.submit(store_restored, 0, "[]").result()
-    return Restored(engine.database.shown, file, False, None, epoch)
+    return Restored(engine.database.shown, file, replaced=False, moved_aside=None, epoch=epoch)
 
 
 def doctor(url: str, runtime: Runtime) -> Diagnosis:

@@ -1,4 +1,8 @@
-"""Diagnose a SQLite store and suggest fixes. Some checks are shared with PostgreSQL and D1."""
+"""Diagnose a SQLite store and suggest fixes. Some checks are shared with PostgreSQL and D1.
+
+Each check yields `Advice(subject, level, finding, fix)`. The level is `fine`, `note` (worth knowing) or `act`
+(needs action). `Facts` is what a probe of the file has found.
+"""
 
 from __future__ import annotations
 
@@ -307,7 +311,7 @@ def _check_queues(tx: Transaction) -> Iterator[Advice]:
             fix = "start a worker whose API key covers the kinds and effect classes of these tasks"
             yield Advice("queues", "note", f"{message}{waiting.STALLED_SECONDS // 60} minutes or more", fix)
         if held := waiting.held_back(tx, queue):
-            least = "at least " if held == HELD_BACK_COUNTED_MAX < ready else ""
+            least = "at least " if held == HELD_BACK_COUNTED_MAX and held < ready else ""
             message = f"queue {name} has {tasks}, {least}{held} held back by a limit, a pause or a lock"
             yield Advice("limits", "note", message, f"run `tessera limits show {name}`")
 

@@ -1,4 +1,8 @@
-"""Diagnose a PostgreSQL store and suggest fixes."""
+"""Diagnose a PostgreSQL store and suggest fixes.
+
+Each check yields `Advice(subject, level, finding, fix)`. The level is `fine`, `note` (worth knowing) or `act`
+(needs action). `Facts` is what a probe of the server has found.
+"""
 
 from __future__ import annotations
 

@@ -7,6 +7,10 @@ needs no new format: it is exported only if it is set, and a release that lacks 
 Format 1 covers only tasks, notes and records. Fields added in format 2 default to `UNSET`, which omits them
 from the file.
 
+A task's `brief` is its input, and `uses` and `alone` are the resources that it shares and locks. To park a
+task is to make it wait for human input. A requeue replaces a failed or cancelled task with a new one, its
+successor. `update_waits` is the operation with which durable tasks wait for children, answers and messages.
+
 See docs/reference/export-format.md.
 """
 
@@ -132,13 +136,15 @@ class TaskEntry(Model, frozen=True, tag="task"):
     unique_seconds: Seconds | None = None  # null: until the task is claimed
     unique_key_released: bool | UnsetType = UNSET  # another task has taken the key over
     inherited_children: list[KnownId] | UnsetType = UNSET  # of a requeued parent
-    later: dict[KnownId, str] | UnsetType = UNSET  # `created_at` of the inputs that follow later in the file
+    later: dict[KnownId, str] | UnsetType = (
+        UNSET  # `created_at` of the related tasks that come later in the file
+    )
     not_exported: list[KnownId] | UnsetType = UNSET  # children and successors in queues outside the export
     missing_inputs: bool | UnsetType = UNSET  # retention removed a child or a dependency
     progress: TaskProgress | UnsetType = UNSET
     waits: TaskWaits | UnsetType = UNSET
     labels: Labels | UnsetType = UNSET
-    unread_by: LabelValue | UnsetType = UNSET  # the sender that has not read the task's ending yet
+    unread_by: LabelValue | UnsetType = UNSET  # the task's sender, until it has read how the task ended
 
 
 class ResultEntry(Model, frozen=True, tag="result"):

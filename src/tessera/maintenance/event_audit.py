@@ -7,6 +7,8 @@ Retention may have removed events, and the store counts how many. The gaps in th
 to that count. If a task's first event was removed, its remaining transitions are checked, but its numbers of
 attempts and failures are not. Events expire by queue, so a task that has changed queues may have lost any of
 its events. Its transitions are not checked.
+
+A serial is a task's row number, and a park is a wait for human input.
 """
 
 from __future__ import annotations
@@ -19,10 +21,11 @@ from tessera.core.names import EVENT_NUMBER, EVENT_TYPES
 from tessera.core.states import DONE, LEASED, STATES, TASK
 from tessera.maintenance.rows import EventToCheck, TaskToCheck
 
-_FAILING = "failing"
+_FAILING = "failing"  # an attempt has ended without success, and the next event says what follows
 _NOTHING = "not yet created"
 _AUDIT_STATES = (*STATES, _FAILING, _NOTHING)
 _BIT = {name: 1 << position for position, name in enumerate(_AUDIT_STATES)}
+_ANY_STATE = -1  # all bits set
 
 
 def _rules() -> dict[int, tuple[int, int]]:
@@ -39,7 +42,11 @@ def _rules() -> dict[int, tuple[int, int]]:
     rules["lease_lapsed"] = leased, failing
     rules["submitted"] = leased, _BIT[STATES[DONE]] | failing
     rules["imported"] = _BIT[_NOTHING], sum(_BIT[state] for state in STATES)
-    for event in ("retry_scheduled", "dead_lettered", "released"):  # after a failed submit or a lapse
+    for event in (
+        "retry_scheduled",
+        "dead_lettered",
+        "released",
+    ):  # after a failed submit or an expired lease
         rules[event] = rules[event][0] | failing, rules[event][1]
     return {EVENT_NUMBER[event]: rule for event, rule in rules.items()}
 
@@ -63,7 +70,7 @@ class _History(Struct, gc=False):
 
     possible: int = _BIT[_NOTHING]
     is_truncated: bool = False  # retention may have removed some of the task's events
-    is_successor: bool = False  # a successor may have inherited parks
+    is_successor: bool = False  # created by a requeue, so it may have inherited parks
     imported: bool = False  # an imported task has no events from before the import
     claims: int = 0
     token: int = 0
@@ -141,10 +148,10 @@ class Audit:
         item = f"task {task.task_id}"
         if self._removed and history.possible == _BIT[_NOTHING]:
             history.is_truncated = True  # retention removed all of its events
-            history.possible = -1
+            history.possible = _ANY_STATE
         if task.serial in self._may_have_gaps:
             history.is_truncated = True
-            history.possible = -1
+            history.possible = _ANY_STATE
         if not 0 <= task.state < len(STATES):
             yield item, f"has an unknown state ({task.state})"
             return
@@ -153,7 +160,7 @@ class Audit:
             yield item, f"is {state}, but according to the event log it is {_state_names(history.possible)}"
         if history.imported:
             return
-        if history.successes != (task.state == DONE):
+        if history.successes != (1 if task.state == DONE else 0):
             yield item, f"is {state} and has {history.successes} successful results"
         if history.is_truncated:
             return
@@ -181,7 +188,8 @@ class Audit:
                 item,
                 f"({name}) is not valid for task {event.task_id}, which was {_state_names(history.possible)}",
             )
-        history.failures += event.type in _FAILURES and bool(history.possible & _MAY_FAIL)
+        if event.type in _FAILURES and history.possible & _MAY_FAIL:
+            history.failures += 1
         if name == "failures_reset":
             history.failures = 0
         history.possible = after

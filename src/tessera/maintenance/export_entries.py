@@ -2,6 +2,9 @@
 
 Each type of data has a generator that yields `(cursor, entries)` pairs. A page can end after any pair, and
 the next request resumes from that cursor. The contents of blobs are fetched separately, with `get_blob`.
+
+A serial is a task's row number. A leaf is what retention keeps of one attempt at a task that it has deleted.
+Anything that cannot be exported is reported in `left_out`, with the reason.
 """
 
 from __future__ import annotations
@@ -68,7 +71,7 @@ _ANY_STATE: Final = json_text(list(range(len(STATES))))
 _CURSORS_MAX: Final = 10_000  # rows scanned per page, in case most of them belong to other queues
 _TRANSCRIPT_ENTRIES_PER_READ: Final = 50
 _NUMBERED_ROWS_PER_READ: Final = 50  # messages, budgets or step inputs
-_STORE_WIDE: Final = ("records", "feeds", "buckets", "objects", "blobs", "erased")  # in no queue
+_STORE_WIDE: Final = ("records", "feeds", "buckets", "objects", "blobs", "erased")  # not part of a queue
 Pages = Iterator[tuple[str, Sequence[object]]]  # each cursor, with the entries that end at it
 _ROWS_PER_READ: Final = 250  # feed items, buckets or objects
 _INLINE_PAYLOAD_BYTES_MAX: Final = 16 << 10  # a larger payload is read on its own
@@ -87,11 +90,11 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
     entries: list[Raw] = []
     size = 0
     after = None
-    for cursors, (cursor, group) in enumerate(reader.pages(), 1):
+    for cursors_seen, (cursor, group) in enumerate(reader.pages(), 1):
         documents = [_encode(entry) for entry in group]
         entries += map(Raw, documents)
         size += sum(map(len, documents))
-        if size >= PAGE_BYTES_MAX or len(entries) >= request.limit or cursors >= _CURSORS_MAX:
+        if size >= PAGE_BYTES_MAX or len(entries) >= request.limit or cursors_seen >= _CURSORS_MAX:
             after = cursor
             break
     return Exported(entries, after, reader.left_out, reader.not_exported)
@@ -210,10 +213,10 @@ class _Reader:
         """Yield what remains of tasks that the retention policy deleted: their ids and result hashes."""
         first = _cursor_number(self._request.after)
         while leaves := self._tx.all("exported_leaves", first=first, limit=PAGE_MAX):
-            found = export_tasks.removed_entries(self._tx, leaves, self._queue_names)
+            entries = export_tasks.removed_entries(self._tx, leaves, self._queue_names)
             for row in leaves:
                 first = row.leaf + 1
-                yield str(first), [found[row.leaf]] if row.leaf in found else []
+                yield str(first), [entries[row.leaf]] if row.leaf in entries else []
 
     def costs(self) -> Pages:
         """Yield the daily LLM cost totals of the tasks that retention has deleted."""
@@ -264,12 +267,14 @@ class _Reader:
         after = dict(serial=_cursor_number(serial), origin=_cursor_number(origin))
         while rows := self._tx.all("exported_members", queues=self._queue_numbers, limit=PAGE_MAX, **after):
             for task_id, group in groupby(rows, lambda row: row.task_id):
-                own = list(group)
+                task_rows = list(group)
                 members = [
-                    GroupMember(row.name, row.original_id, row.child_id) for row in own if row.original_id
+                    GroupMember(row.name, row.original_id, row.child_id)
+                    for row in task_rows
+                    if row.original_id
                 ]
-                after = dict(serial=own[-1].serial, origin=own[-1].origin)
-                yield f"{own[-1].serial}/{own[-1].origin}", [GroupsEntry(task_id, members)]
+                after = dict(serial=task_rows[-1].serial, origin=task_rows[-1].origin)
+                yield f"{task_rows[-1].serial}/{task_rows[-1].origin}", [GroupsEntry(task_id, members)]
 
     def messages(self) -> Pages:
         """Yield the messages that were sent to tasks."""
@@ -401,10 +406,10 @@ def _queues(tx: Transaction, caller: Caller, names: str | None) -> list[QueueRow
     if names is None:
         visible = tasks.visible_queues(tx, caller, with_removed=True)
         return [queue for queue in visible if sees_queue(caller, queue.name)]
-    found = [tasks.get_queue(tx, caller, name) for name in sorted(set(names.split(",")))]
-    for queue in found:
+    queues = [tasks.get_queue(tx, caller, name) for name in sorted(set(names.split(",")))]
+    for queue in queues:
         require_queue_access(caller, queue.name)
-    return found
+    return queues
 
 
 def _budget_fields(entry: type[BudgetEntry | NamedBudgetEntry], row: dict[str, Any]) -> dict[str, Any]:
@@ -466,10 +471,10 @@ def _blobs(tx: Transaction, after: str) -> Pages:
 
 def _objects(tx: Transaction, after: str) -> Pages:
     """Yield every version of every object."""
-    first, _, rest = after.partition("/")
-    key, _, last = rest.rpartition("/")
-    bucket = _cursor_number(first)
-    version = _cursor_number(last)
+    bucket_part, _, rest = after.partition("/")
+    key, _, version_part = rest.rpartition("/")
+    bucket = _cursor_number(bucket_part)
+    version = _cursor_number(version_part)
     row: ExportedObject
     while rows := tx.all("exported_objects", bucket=bucket, key=key, version=version, limit=_ROWS_PER_READ):
         for row in rows:
@@ -513,15 +518,15 @@ def _steps(tx: Transaction, queues: str, after: str, limit: int, left_out: dict[
     """
     task_part, _, rest = after.partition("/")
     step_part, _, chunk_part = rest.partition("/")
-    serial, number, done = map(_cursor_number, (task_part, step_part, chunk_part))
+    serial, number, chunks_done = map(_cursor_number, (task_part, step_part, chunk_part))
     page = dict(queues=queues, limit=min(limit, _STEPS_PER_READ))
     row: StepOfTask
     while rows := tx.all("exported_steps", serial=serial, number=number, **page):
         for row in rows:
-            skipped = done if (row.serial, row.number) == (serial, number) else 0
+            skipped = chunks_done if (row.serial, row.number) == (serial, number) else 0
             serial = row.serial
             number = row.number + 1
-            done = 0
+            chunks_done = 0
             if not recorded_steps.is_intact(row):
                 left_out[f"{row.task_id} step {row.number}"] = "it is damaged on disk: restore a backup"
                 continue

@@ -120,6 +120,7 @@ def _is_progress(what: str, line: dict[str, Any]) -> bool:
     line counts.
     """
     if what == "feeds":
+        # No item precedes the first one.
         return bool(line.get("follows", line["cursor"] - 1) == 0)
     if what == "transcripts":
         return bool(line["number"] == 1)
@@ -138,8 +139,8 @@ class _BlobReader:
 
     def referred_to(self, entries: list[Any]) -> Iterator[dict[str, Any]]:
         """Fetch each blob whose hash appears in `entries`, and yield it as a line for the export file."""
-        for found in _HASH.findall(strict_json(entries)):
-            yield from self._line(found.decode())
+        for sha256 in _HASH.findall(strict_json(entries)):
+            yield from self._line(sha256.decode())
 
     def with_bytes(self, entries: list[Any]) -> Iterator[dict[str, Any]]:
         """Yield the entries together with the content that they refer to.
@@ -164,7 +165,7 @@ class _BlobReader:
         try:
             data = base64.b64encode(self._store.get_blob(sha256)).decode()
         except NotFound:  # not a blob's hash, unless retention has just removed an object version
-            if fields:
+            if fields:  # set only for the blob of an object
                 self._left_out[f"blob {sha256}"] = "retention removed it during the export: export again"
         except Unavailable as error:
             self._store.blob_meta(sha256)  # raises if the whole store is unavailable
@@ -208,10 +209,10 @@ def import_lines(store: Any, lines: Iterable[Line], on_progress: Callable[[int],
 def _check_header(header: Line) -> None:
     if not isinstance(header, Mapping) or header.get("type") != HEADER:
         raise InvalidRequest(f'not an export: the first line must have "type": "{HEADER}"')
-    found = header.get("format")
-    if isinstance(found, bool) or found not in range(1, FORMAT + 1):
-        shown = strict_json(found).decode()[:40]
-        advice = ": upgrade Tessera" if isinstance(found, int) and found > FORMAT else ""
+    file_format = header.get("format")
+    if isinstance(file_format, bool) or file_format not in range(1, FORMAT + 1):
+        shown = strict_json(file_format).decode()[:40]
+        advice = ": upgrade Tessera" if isinstance(file_format, int) and file_format > FORMAT else ""
         raise InvalidRequest(f"this export has format {shown}, but this version reads 1 to {FORMAT}{advice}")
 
 
@@ -311,7 +312,11 @@ class _Import:
             self._count(result)
             if not result.left:
                 return Imported(
-                    self._imported, self._known, self._passed_over, False, sorted(self._conflicts)
+                    self._imported,
+                    self._known,
+                    self._passed_over,
+                    left=False,
+                    conflicts=sorted(self._conflicts),
                 )
 
     def _count(self, result: Imported) -> None:
@@ -368,7 +373,7 @@ class _Import:
         limit = decode(strict_json({key: line[key] for key in line if key != "type"}), DefineSharedLimit)
         name = f"shared limit {limit.resource}"
         applying = self._store.shared_limits(limit.resource).limits
-        if current := [asdict(each) for each in applying if each.resource == limit.resource]:
+        if current := [asdict(stored) for stored in applying if stored.resource == limit.resource]:
             if current != [asdict(limit)]:
                 self._passed_over[name] = "kept the store's existing limit, which is different"
             return
@@ -393,7 +398,7 @@ class _Import:
 
 
 def _objects(line: Line, field: str) -> list[Line]:
-    found = line.get(field, [])
-    if not isinstance(found, list) or not all(isinstance(item, Mapping) for item in found):
+    items = line.get(field, [])
+    if not isinstance(items, list) or not all(isinstance(item, Mapping) for item in items):
         raise InvalidRequest(f"{field}: must be an array of objects")
-    return found
+    return items

@@ -1,4 +1,9 @@
-"""Build the export entries for tasks, for their related data, and for tasks that retention removed."""
+"""Build the export entries for tasks, for their related data, and for tasks that retention removed.
+
+An entry is one line of an export file (see `entries.py`). A serial is a task's row number, its brief is its
+input, and a parked task waits for human input. A leaf is what retention keeps of one attempt at a deleted
+task, including the hash of its result (the receipt).
+"""
 
 from __future__ import annotations
 
@@ -75,7 +80,9 @@ class TaskPage:
             if isinstance(part := table.export, Exported) and part.query
         }
         self._waits = suspensions.of_tasks(tx, (row.serial for row in rows))
-        emptied = [row.task_id for row in rows if any(not part.output for part in self._of(row, "results"))]
+        emptied = [
+            row.task_id for row in rows if any(not part.output for part in self._rows_of(row, "results"))
+        ]
         self._leaves = removed_tasks.of_tasks(tx, emptied)
 
     def entries(self, row: TaskRow) -> list[Entry]:
@@ -126,11 +133,11 @@ class TaskPage:
             input_schema=raw(details.input_schema) if parked else NULL,
             last_error=row.last_error,
             cancel_reason=row.cancel_reason,
-            checkpoint=next((raw(part.checkpoint) for part in self._of(row, "progress")), NULL),
+            checkpoint=next((raw(part.checkpoint) for part in self._rows_of(row, "progress")), NULL),
             uses=resources.named(row.uses, resources.TOGETHER),
             alone=resources.named(row.uses, resources.ALONE),
             labels=label_text.decode(row.labels) or UNSET,
-            unread_by=next((part.sender for part in self._of(row, "sent_tasks")), UNSET),
+            unread_by=next((part.sender for part in self._rows_of(row, "sent_tasks")), UNSET),
             unique_key=details.unique_key,
             unique_seconds=details.after_end / SECOND_US if details.after_end is not None else None,
             **tasks.facts_by_name(row),
@@ -141,7 +148,7 @@ class TaskPage:
         details: TaskDetails = self._details[row.serial]
         links: Sequence[ExportedLink] = self._links.get(row.serial, ())
         later = [link for link in links if link.other > row.serial and link.queue in self._queues]
-        for part in self._of(row, "progress"):
+        for part in self._rows_of(row, "progress"):
             times = rfc3339_or_none(part.told_at), rfc3339_or_none(part.saved_at)
             task = replace(task, progress=TaskProgress(part.fencing_token, part.line, part.fraction, *times))
         return replace(
@@ -153,7 +160,7 @@ class TaskPage:
             missing_inputs=bool(details.missing_inputs) or UNSET,
         )
 
-    def _of(self, row: TaskRow, table: str) -> Sequence[Any]:
+    def _rows_of(self, row: TaskRow, table: str) -> Sequence[Any]:
         """Return a task's rows in a table that declares a query for exports."""
         return self._rows[table].get(row.serial, ())
 
@@ -163,13 +170,13 @@ class TaskPage:
     def _parts(self, row: TaskRow) -> Iterator[Entry]:
         task_id = row.task_id
         queue = self._queues[row.queue]
-        for part in self._of(row, "results"):
+        for part in self._rows_of(row, "results"):
             result = self._result(task_id, part)
             if result is not None:
                 yield result
-        for part in self._of(row, "task_inputs"):
+        for part in self._rows_of(row, "task_inputs"):
             yield InputEntry(task_id, part.park, raw(part.input), part.key_id, rfc3339(part.resumed_at))
-        for part in self._of(row, "questions"):
+        for part in self._rows_of(row, "questions"):
             yield QuestionEntry(
                 task_id,
                 part.question_id,
@@ -191,9 +198,9 @@ class TaskPage:
                 msgspec.json.decode(part.subject) if part.subject else UNSET,
                 part.closed_as or UNSET,
             )
-        for part in self._of(row, "notes"):
+        for part in self._rows_of(row, "notes"):
             yield note_entry(part, queue, task_id)
-        for part in self._of(row, "jobs"):
+        for part in self._rows_of(row, "jobs"):
             yield JobEntry(
                 task_id,
                 part.job_id,
@@ -207,7 +214,7 @@ class TaskPage:
                 rfc3339(part.updated_at),
                 part.worker or UNSET,
             )
-        for number, part in enumerate(self._of(row, "task_edits"), 1):
+        for number, part in enumerate(self._rows_of(row, "task_edits"), 1):
             yield EditEntry(
                 task_id,
                 number,
@@ -231,11 +238,11 @@ class TaskPage:
             result.fencing_token,
             result.worker,
             bool(result.ok),
-            NULL,
-            None,
-            result.sha256,
-            rfc3339(result.submitted_at),
-            STATES[result.state],
+            output=NULL,
+            error=None,
+            sha256=result.sha256,
+            submitted_at=rfc3339(result.submitted_at),
+            state=STATES[result.state],
         )
         if stored_results.is_intact(
             task_id, result.fencing_token, entry.ok, result.output, result.error, result.sha256

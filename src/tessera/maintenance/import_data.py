@@ -5,6 +5,9 @@ the plan, and `close` adds the writes that sum up the batch.
 
 A version or feed item is added only if it directly follows the last one in the store. This keeps an import
 from mixing two different histories that have the same name.
+
+An entry is one line of an export file, and the `Plan` collects a transaction's writes. A head is the latest
+version number of a record or object, or the latest position (cursor) in a feed.
 """
 
 from __future__ import annotations
@@ -52,14 +55,14 @@ class Records:
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self._plan = plan
-        given = [(item.store, item.key, item.version) for item in entries if isinstance(item, RecordEntry)]
-        names = sorted({(store, key) for store, key, _ in given})
+        exported = [(item.store, item.key, item.version) for item in entries if isinstance(item, RecordEntry)]
+        names = sorted({(store, key) for store, key, _ in exported})
         self._stored_heads = versions.latest_numbers(plan.tx, names) if names else {}
         self._erased = versions.read_erased(plan.tx, "record", set(names) - self._stored_heads.keys())
         hashes = {item.name_hash for item in entries if isinstance(item, ErasedEntry)}
         self._erased_hashes = versions.read_erased_by_hash(plan.tx, hashes)
         stored: list[StoredVersion] = (
-            plan.tx.all("stored_versions", versions=json_text(given)) if self._stored_heads else []
+            plan.tx.all("stored_versions", versions=json_text(exported)) if self._stored_heads else []
         )
         self._stored = {(item.store, item.key, item.version): (item.created_at, item.size) for item in stored}
         self._latest: dict[tuple[str, str], RecordRow] = {}
@@ -116,11 +119,11 @@ class Records:
         """
         plan = self._plan
         for (store, key), row in self._latest.items():
-            read = self._stored_heads.get((store, key))
-            if read is None:
+            stored_head = self._stored_heads.get((store, key))
+            if stored_head is None:
                 plan.add("insert_record_head", row)
             else:
-                plan.add("move_record_head", row, read_version=read)
+                plan.add("move_record_head", row, read_version=stored_head)
             plan.then(partial(index.index_record, plan.tx, row))
 
 
@@ -178,7 +181,7 @@ class Objects:
         if stored is None:
             created_at = instant_or_none(entry.created_at, "created_at") or plan.tx.now
             plan.add("add_bucket", name=name, description=description, now=created_at)
-            stored = BucketRow(0, name, description, 0, 0, created_at)
+            stored = BucketRow(0, name, description, 0, 0, created_at)  # it has no number or content yet
         elif stored.description == description:
             return False
         elif stored.description == BUILT_IN_BUCKETS.get(name) and stored.bucket:
@@ -250,18 +253,18 @@ class Objects:
         objects: Counter[str] = Counter()
         sizes: Counter[str] = Counter()
         for (bucket, key), added in self._new.items():
-            read = self._stored_heads.get((bucket, key))
+            stored_head = self._stored_heads.get((bucket, key))
             row = added[max(added)]
             plan.add(
                 "import_object_head",
                 bucket=bucket,
                 key=key,
                 version=row.version,
-                read_version=read.version if read else 0,
+                read_version=stored_head.version if stored_head else 0,
             )
-            objects[bucket] += read is None
-            sizes[bucket] += row.size - (read.size if read else 0)
-            if read is None:
+            objects[bucket] += 1 if stored_head is None else 0
+            sizes[bucket] += row.size - (stored_head.size if stored_head else 0)
+            if stored_head is None:
                 plan.count_removed("objects", bucket, min(added) - 1)
             stored = Publication(Staged(row.sha256, row.size), self._blobs[row.sha256])
             plan.then(
@@ -275,7 +278,7 @@ class Objects:
 class _Feed:
     """The items and latest position of one feed (an append-only stream) during an import."""
 
-    read_head: int = 0
+    read_head: int = 0  # its head in the store, before this batch
     head: int = 0
     last: int = 0  # the cursor of its last item
     updated_at: int = 0
@@ -322,7 +325,8 @@ class Feeds:
             self._advance(entry, entry.cursor)
             return True
         payload = canonical(entry.payload, "payload", PAYLOAD_BYTES_MAX)
-        identity = instant(entry.published_at, "published_at"), len(payload.encode())
+        published_at = instant(entry.published_at, "published_at")
+        identity = published_at, len(payload.encode())
         if feed.items.get(entry.cursor, identity) != identity:
             raise Conflict(_OTHER_FEED)
         if entry.cursor in feed.items:
@@ -334,10 +338,10 @@ class Feeds:
             )
         self._advance(entry, entry.cursor - 1)
         self._plan.add(
-            "add_feed_item", name=entry.feed, cursor=entry.cursor, payload=payload, now=identity[0]
+            "add_feed_item", name=entry.feed, cursor=entry.cursor, payload=payload, now=published_at
         )
         feed.last = entry.cursor
-        feed.updated_at = identity[0]
+        feed.updated_at = published_at
         feed.items[entry.cursor] = identity
         return True
 

@@ -6,6 +6,9 @@ import can be resumed by running it again.
 Leases are not imported: a leased task becomes ready, and its old fencing token is invalid. Queues that
 receive tasks are paused until the import is finished, so that a parent task cannot resume before its last
 child is imported.
+
+An entry is one line of an export file. The importers check each entry and add its writes to a `Plan`, which
+runs them together at the end.
 """
 
 from __future__ import annotations
@@ -66,7 +69,7 @@ from tessera.queue.state import tasks
 from tessera.queue.waits import suspensions
 from tessera.storage.port import Overdue, Transaction
 
-Lane = tuple[int, str, int]
+Lane = tuple[int, str, int]  # queue number, task kind and effect class
 
 
 def import_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: ImportEntries) -> Imported:
@@ -79,7 +82,8 @@ def import_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: I
     entries = [_decode_entry(document, index) for index, document in enumerate(request.entries)]
     plan = Plan(tx, caller, request.conflicts)
     if lanes := tasks.missing_lanes(tx, _lanes(plan, entries)):
-        raise Overdue(partial(_add_lanes, lanes))  # rows refer to lanes by number, so these come first
+        # Tasks refer to lanes by number. The engine creates the lanes, then runs this operation again.
+        raise Overdue(partial(_add_lanes, lanes))
     batch = _Batch(plan, entries)
     needs_another_call = request.finish and _plan_finish(plan, batch, request.queues)
     runtime.crash_point("import_entries.read")
@@ -116,10 +120,12 @@ class _Batch:
                 if isinstance(reason, Conflict):
                     plan.conflicts |= {entry.task_id} if isinstance(entry, TaskEntry) else references(entry)
             else:
-                # These count with their step or task.
+                # These entries are parts of a step or task, and are not counted separately.
                 if not isinstance(entry, StepChunkEntry | StepInputEntry | GroupsEntry | BudgetEntry):
-                    self.imported += is_new
-                    self.known += not is_new
+                    if is_new:
+                        self.imported += 1
+                    else:
+                        self.known += 1
         self.tasks.close()
         self._records.close()
         self._settings.close()
@@ -282,7 +288,11 @@ def _release_unblocked(plan: Plan, unblocked: Sequence[TaskRow]) -> None:
             plan.passed_over[f"children of {task.task_id}"] = (
                 "they were not imported, so it no longer waits for them: export their queues together"
             )
-    plan.then(partial(endings.release_waiters, plan.tx, [Waiter(task, 0, 0) for task in unblocked]))
+    plan.then(
+        partial(
+            endings.release_waiters, plan.tx, [Waiter(task, children=0, dependencies=0) for task in unblocked]
+        )
+    )
 
 
 def _unpause(plan: Plan, queues: Sequence[QueueRow]) -> None:

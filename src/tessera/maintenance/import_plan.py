@@ -1,6 +1,9 @@
 """Collects what one import transaction will write, and the entries that it skips.
 
 Importers read the store and add to a `Plan`. Nothing is written until every entry has been checked.
+
+An entry is one line of an export file. Skipped entries are reported in `passed_over`, and `conflicts` holds
+the ids that the export and the store use for different things.
 """
 
 from __future__ import annotations
@@ -65,6 +68,7 @@ class Plan:
         self.conflicts = set(conflicts)
         self.passed_over: dict[str, str] = {}
         self._queues = {queue.name: queue for queue in tasks.visible_queues(tx, caller, with_removed=True)}
+        # The rows to write, by the name of their SQL statement, in the order of writing.
         self._rows: dict[str, list[Any]] = {name: [] for table in TABLES for name in table.imported_by}
         self._relatives: dict[str, Relatives] = {}
         self._incomplete: dict[str, int] = {}
@@ -97,8 +101,8 @@ class Plan:
 
         If `names` is None, all queues are considered.
         """
-        found = sorted(self._queues if names is None else self._queues.keys() & names)
-        return [self._queues[name] for name in found if sees_queue(self.caller, name)]
+        existing = sorted(self._queues if names is None else self._queues.keys() & names)
+        return [self._queues[name] for name in existing if sees_queue(self.caller, name)]
 
     def add(self, statement: str, source: Struct | None = None, /, **values: object) -> None:
         """Add one row to the plan, to be written later by the SQL statement named `statement`.

@@ -2,6 +2,9 @@
 
 This covers instructions for workers, temporary pauses, schedules and the LLM costs of deleted tasks. Existing
 data is never overwritten. If it differs from the export, the difference is reported.
+
+An entry is one line of the file. Each `_take_…` method adds an entry's writes to the `Plan` and returns True,
+returns False if the store already has it, or raises `LeftOut` to skip it with a reason.
 """
 
 from __future__ import annotations
@@ -58,13 +61,13 @@ class Settings:
             for row in tx.all("instructions_of", queue=queue, kind=None)
         }
         self._paused: dict[tuple[int, str, str], int] = {}
-        if numbers := queues(PauseEntry):
-            rows = tx.all("exported_pauses", queues=json_text(numbers), now=0)
+        if queue_numbers := queues(PauseEntry):
+            rows = tx.all("exported_pauses", queues=json_text(queue_numbers), now=0)
             self._paused = {(row.queue, row.resource, row.kind): row.paused_until for row in rows}
         self._costs: dict[tuple[int, int, str, str, str], CostRow] = {}
-        if numbers := queues(CostEntry):
+        if queue_numbers := queues(CostEntry):
             days = [_day_or_zero(entry.day) for entry in entries if isinstance(entry, CostEntry)]
-            rows = tx.all("exported_costs", first=min(days), last=max(days), queues=json_text(numbers))
+            rows = tx.all("exported_costs", first=min(days), last=max(days), queues=json_text(queue_numbers))
             self._costs = {(row.day, row.queue, row.worker, row.model, row.labels): row for row in rows}
         self._schedules: dict[str, ScheduleRow] = {}
         if names := [entry.name for entry in entries if isinstance(entry, ScheduleEntry)]:
@@ -75,6 +78,7 @@ class Settings:
         self._rules = {}
         if names := [rule_row(entry).name for entry in entries if isinstance(entry, BudgetRuleEntry)]:
             self._rules = {row.name: row for row in tx.all("budget_rules", names=json_text(names))}
+        # By queue name, and then by resource and kind.
         self._new_pauses: dict[str, dict[tuple[str, str], Pause]] = {}
 
     def take(self, entry: Setting) -> bool:

@@ -1,6 +1,11 @@
 """Import the data that belongs to tasks, such as results, questions, notes and durable steps.
 
-This also covers the ids and receipts of tasks that retention removed.
+This also covers the ids and receipts (result hashes) of tasks that retention removed, which are stored as
+leaves of a Merkle tree.
+
+An entry is one line of an export file. Each method for an entry type adds its writes to the `Plan` and
+returns True, returns False if the store already has it, or raises `LeftOut` to skip it with a reason. A park
+is a wait for human input, and a job is the record of an LLM call.
 """
 
 from __future__ import annotations
@@ -93,6 +98,7 @@ class TaskParts:
         stored: list[StoredPart] = tx.all(
             "stored_parts_of", task_ids=json_text(sorted(tasks.stored.keys() & owners))
         )
+        # By type and id: the task, and the hash of a result or else the time of the last change.
         self._named = {(item.type, item.name): (item.task_id, item.detail) for item in named}
         self._parks = {(item.task_id, int(item.name)) for item in stored if item.type == "input"}
         self._tokens = {
@@ -209,10 +215,10 @@ class TaskParts:
         task_id = entry.task_id
         if task_id in self._removed_now:
             return True
-        wanted = {item.sha256 for item in entry.receipts if item.sha256}
+        exported_hashes = {item.sha256 for item in entry.receipts if item.sha256}
         last = entry.receipts[-1]
         if leaves := self._tasks.removed.get(task_id):
-            found = {item.sha256.hex() for item in leaves if item.sha256}
+            stored_hashes = {item.sha256.hex() for item in leaves if item.sha256}
             state = leaves[-1].state
             at = leaves[-1].at
         elif (task := self._tasks.stored.get(task_id) or self._tasks.new.get(task_id)) is not None:
@@ -221,12 +227,18 @@ class TaskParts:
                     "the exported task has finished, but the store has an unfinished task with this id: "
                     "import into a new store"
                 )
-            found = {self._tokens.get((task_id, item.fencing_token), "") for item in entry.receipts} - {""}
+            stored_hashes = {
+                self._tokens.get((task_id, item.fencing_token), "") for item in entry.receipts
+            } - {""}
             state = task.state
             at = task.updated_at
         else:
             return False
-        if (found, state, at) != (wanted, STATE_NUMBER[last.state], instant(last.at, "receipts.at")):
+        if (stored_hashes, state, at) != (
+            exported_hashes,
+            STATE_NUMBER[last.state],
+            instant(last.at, "receipts.at"),
+        ):
             raise Conflict(OTHER_TASK)
         return True
 
@@ -273,7 +285,8 @@ class TaskParts:
     def _input(self, entry: InputEntry, task: TaskRow | ImportedTask) -> bool:
         if (entry.task_id, entry.park) in self._parks:
             return False
-        if entry.park > task.parks - (task.wait_reason == INPUT):
+        finished_parks = task.parks - 1 if task.wait_reason == INPUT else task.parks
+        if entry.park > finished_parks:
             raise LeftOut(OUTDATED)
         self._plan.add(
             "import_input",
@@ -289,9 +302,9 @@ class TaskParts:
             raise LeftOut(OUTDATED)
         get = self._tasks.get  # a child that is absent has been reported with its parent
         rows = [
-            (each.group, each.original_id, each.task_id)
-            for each in entry.members
-            if get(each.original_id) and get(each.task_id)
+            (member.group, member.original_id, member.task_id)
+            for member in entry.members
+            if get(member.original_id) and get(member.task_id)
         ]
         if rows:
             self._save_later("import_members", entry, rows=json_text(rows))
@@ -402,14 +415,15 @@ class TaskParts:
         if the stored copy is older or belongs to another task.
         """
         changed_at = row.get("answered_at") or row.get("updated_at") or 0
-        found = self._named.get((kind, name))
-        if found is not None:
-            if found[0] != entry.task_id:
+        stored = self._named.get((kind, name))
+        if stored is not None:
+            stored_task_id, stored_changed_at = stored
+            if stored_task_id != entry.task_id:
                 raise LeftOut(
                     f"the store already uses the id {name} for another {kind}; "
                     "import the file into an empty store instead"
                 )
-            if int(found[1]) < changed_at:
+            if int(stored_changed_at) < changed_at:
                 raise LeftOut(
                     f"this {kind} is newer in the file than in the store, but imports never overwrite "
                     "existing data; import the file into an empty store instead"
@@ -446,7 +460,7 @@ class TaskParts:
 
 
 def _meaning(entry: QuestionEntry, schema: str | None) -> tuple[str, Subject, str | None]:
-    """Return a question's purpose, subject and ending. An earlier export may have only markers for them."""
+    """Return a question's purpose, subject and ending. An older export has them as markers in the text."""
     if entry.purpose or entry.wait_key:
         return entry.purpose or "general", entry.subject or {}, entry.closed_as or None
     purpose, subject = old_markers.question_in(entry.text, msgspec.json.decode(schema or "null"))
@@ -519,16 +533,16 @@ class _Steps:
         tx = self._plan.tx
         number = entry.chunk
         data = entry.data
-        upload = f"u_{hashlib.sha256(f'{entry.task_id} {entry.sha256}'.encode()).hexdigest()[:32]}"
+        upload = "u_" + hashlib.sha256(f"{entry.task_id} {entry.sha256}".encode()).hexdigest()[:32]
         stored = tx.one("upload_named", upload=upload)
         added = self._chunks.setdefault(upload, {})
-        count = len(added) + (0 if stored is None else stored.chunks)
-        if number < count:
+        chunks_present = len(added) + (0 if stored is None else stored.chunks)
+        if number < chunks_present:
             return False
-        left = entry.size - number * CHUNK_BYTES_MAX
-        if number > count or len(data) != min(left, CHUNK_BYTES_MAX):
+        bytes_left = entry.size - number * CHUNK_BYTES_MAX
+        if number > chunks_present or len(data) != min(bytes_left, CHUNK_BYTES_MAX):
             raise LeftOut(_DAMAGED_BLOB)
-        if left <= CHUNK_BYTES_MAX:
+        if bytes_left <= CHUNK_BYTES_MAX:
             if not self._matches(upload, entry):
                 raise LeftOut(_DAMAGED_BLOB)
             self._save(task, StepBlobRow(0, entry.sha256, entry.size, upload if data else None, is_used=0))

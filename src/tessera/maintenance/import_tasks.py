@@ -3,6 +3,10 @@
 Tasks are exported oldest first, so a task usually comes after its dependencies. But requeuing a dependency
 replaces it with a newer task, which comes later. Such links wait in the `import_links` table until
 `import_entries.py` creates them at the end of the import.
+
+An entry is one line of the export, and the `Plan` collects a transaction's writes. A task's brief is its
+input, and a parked task waits for human input. A task "with waits" is a durable one, which can run while its
+children do. Leaves are what retention keeps of a deleted task.
 """
 
 from __future__ import annotations
@@ -74,7 +78,7 @@ class Tasks:
         self.with_waits = {task_id for task_id, row in self.stored.items() if row.serial in waits}
         self.new: dict[str, ImportedTask] = {}
         self.to_hold: set[QueueRow] = set()  # queues that receive tasks and that no import has paused yet
-        self._epoch: int = plan.tx.one("epoch").value
+        self._epoch: int = plan.tx.one("epoch").value  # where fencing tokens continue after a restore
         self._holders = self._key_holders([entry for entry in entries if isinstance(entry, TaskEntry)])
         self._unread_by: dict[str, str] = {}  # by task id
         self._keys: dict[tuple[int, str], dict[str, object]] = {}
@@ -282,7 +286,7 @@ class Tasks:
         if parent is not None:
             plan.relatives(task_id).parent_id = parent.task_id
             plan.relatives(parent.task_id).children += 1
-            plan.wait(parent.task_id, 1, row.state not in ENDED)
+            plan.wait(parent.task_id, is_child=1, number=row.state not in ENDED)
         if self.get(entry.requeued_from) is not None:
             plan.relatives(task_id).predecessor_id = entry.requeued_from
         for other_id, is_child in _prerequisites(entry).items():
@@ -296,10 +300,10 @@ class Tasks:
                     is_child=is_child,
                     is_counted=is_counted,
                 )
-                plan.wait(task_id, is_child, is_counted)
+                plan.wait(task_id, is_child, number=is_counted)
             elif (other := self.get(other_id)) is not None:
                 plan.link(task_id, other_id, is_child)
-                plan.wait(task_id, is_child, other.state not in ENDED)
+                plan.wait(task_id, is_child, number=other.state not in ENDED)
 
     def _report_missing_links(self, entry: TaskEntry, *, is_new: bool) -> bool:
         """Report the related tasks, such as a parent, that an imported task cannot be linked to.
@@ -307,11 +311,11 @@ class Tasks:
         Returns True if a dependency or child is missing, or the new task that a requeue created from this
         one. In those cases the imported task must not be requeued.
         """
-        inputs = [name for name in _prerequisites(entry) if name not in (entry.later or ())]
+        prerequisites = [name for name in _prerequisites(entry) if name not in (entry.later or ())]
         outside = entry.not_exported or []
         lost = [
             name
-            for name in (entry.parent_id, entry.requeued_from, *inputs, *outside)
+            for name in (entry.parent_id, entry.requeued_from, *prerequisites, *outside)
             if name is not None
             and (self.get(name) is None or (is_new and name in outside))
             and (is_new or name not in self.removed or name in self._plan.conflicts)
@@ -324,7 +328,7 @@ class Tasks:
         if is_new and entry.parent_id not in (None, *lost) and self._parent(entry) is None:
             reason = "its parent is not waiting for it: pause the queues and export them again"
             self._plan.lose_link(entry.task_id, str(entry.parent_id), reason)
-        return not {*inputs, *outside}.isdisjoint(lost)
+        return not {*prerequisites, *outside}.isdisjoint(lost)
 
     def _key_holders(self, entries: Sequence[TaskEntry]) -> dict[tuple[int, str], KeyHolder]:
         keys: dict[str, set[str]] = {}
@@ -357,16 +361,16 @@ class Tasks:
         holder = self._holders.get((row.queue, entry.unique_key))
         if holder is None or holder.task_id == row.task_id or not new_tasks.holds_key(holder, self._tx.now):
             return True
-        own = KeyHolder(
+        as_holder = KeyHolder(
             entry.unique_key,
-            0,
+            0,  # the row number, which is not needed here
             row.task_id,
             row.state,
             row.attempts,
             row.updated_at,
             _key_held_after_end_us(entry),
         )
-        if new_tasks.holds_key(own, self._tx.now):
+        if new_tasks.holds_key(as_holder, self._tx.now):
             self._plan.passed_over[f"unique key of {row.task_id}"] = (
                 f"task {holder.task_id} holds it, so both tasks exist: cancel one if it is a duplicate"
             )

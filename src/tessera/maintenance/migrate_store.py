@@ -103,8 +103,14 @@ def rebuild_search_index(target: Target) -> None:
     """Rebuild the search indexes from the copied rows, because each engine has its own index format."""
     all_tables = {table.name: table for table in tables()}
     names: dict[int, tuple[str, str]] = {}  # store and key of each reflex or tombstone record, by row id
+    # `nouns` has the searchable records and objects. Those that are reflexes (advice for a situation) or
+    # tombstones (records of failed tasks) are also in a second index.
     for page in _pages(target.rows(all_tables["nouns"])):
-        names |= {row[0]: (row[2], row[3]) for row in page if row[2] in (REFLEXES, TOMBSTONES) and not row[1]}
+        names |= {
+            noun: (place, key)
+            for noun, in_bucket, place, key, *_ in page
+            if place in (REFLEXES, TOMBSTONES) and not in_bucket
+        }
         target.write(
             "index_noun",
             [
@@ -125,8 +131,8 @@ def rebuild_search_index(target: Target) -> None:
             for _, kind, position, owner, part, size, *_ in page
             if not part
         ]
-        for some in indexing.pages_of(keys):
-            target.write("index_search_entry", map(asdict, target.read(_search_entries, some)))
+        for key_page in indexing.pages_of(keys):
+            target.write("index_search_entry", map(asdict, target.read(_search_entries, key_page)))
 
 
 def _search_entries(tx: Transaction, runtime: Runtime, keys: list[ItemKey]) -> list[indexing.Entry]:

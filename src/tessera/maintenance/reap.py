@@ -1,4 +1,8 @@
-"""The `reap` operation, which processes expired leases, due retries and other timed changes."""
+"""The `reap` operation, which processes expired leases, due retries and other timed changes.
+
+`reap` only finds the work. It raises `Overdue` with the functions that do it, which the engine runs before it
+calls `reap` again. When nothing is left, `reap` records the time of the run.
+"""
 
 from __future__ import annotations
 
@@ -24,9 +28,10 @@ def reap(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) ->
     made.
     """
     require_admin(caller)
+    # `tx.quiet` is true for a queue that has nothing due yet, or that this run is to skip.
     if queues := [row.value for row in tx.all("overdue_queues", now=tx.now) if not tx.quiet(row.value)]:
         raise Overdue(*(partial(overdue.process_queue, queue) for queue in queues))
-    now = slot_clock.wall_clock(runtime)
+    now = slot_clock.wall_clock(runtime)  # a slot is a time at which a schedule is due
     if due := tx.all("queues_with_slots", now=now, ahead=now + slot_clock.LATE_US):
         raise Overdue(*(partial(schedules.process_due_schedules, row.value) for row in due))
     if tx.one("upload_left_behind", now=tx.now) is not None:

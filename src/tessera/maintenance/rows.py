@@ -1,4 +1,7 @@
-"""Row types for the maintenance SQL statements."""
+"""Row types for the SQL statements of verification, restore, export and import.
+
+A `serial` is a task's row number. Retention is the removal of old tasks and their data.
+"""
 
 from __future__ import annotations
 
@@ -378,13 +381,13 @@ class RemovedSpending(Row, frozen=True):
 
 
 class BudgetCharges(Row, frozen=True):
-    """Similar model jobs under one budget. Each has used the tokens in `usage`, which `tokens` leaves out."""
+    """Similar LLM calls under one budget. Each has used the tokens in `usage`, which `tokens` leaves out."""
 
     budget: str
     first_day: int  # when they were created
     last_day: int  # when they were last updated
     commit_day: int  # by when that update had committed
-    is_doubtful: int  # 1 if the budget may rightly lack them
+    is_doubtful: int  # 1 if it is not certain that they were charged to the budget
     usage: str
     jobs: int
     usd: float

@@ -1,5 +1,8 @@
 """Check a store's integrity by recomputing its derived data from one read-only snapshot.
 
+A brief is a task's input, and a receipt is the hash of a result. When retention removes old tasks, it keeps
+their receipts as the leaves of a signed Merkle tree. A serial is a task's row number.
+
 What a budget has spent is compared with the recorded costs, and `repair_budgets` can correct it. Normally the
 two are equal. But retention deletes costs that were charged, an import adds costs that were not, and a task
 can take its costs to another queue. The costs then prove only a range, and a total is wrong only if it is
@@ -97,7 +100,7 @@ def require_sound(verified: Verified, summary: str, *, unsound: bool) -> None:
     The error starts with `summary` and describes the first problem found. A budget's wrong total is not
     damage: `verify --repair-budgets` corrects it in a copy just as in the original.
     """
-    first = next((each for each in verified.findings if each.check != BUDGET_CHECK), None)
+    first = next((finding for finding in verified.findings if finding.check != BUDGET_CHECK), None)
     if first and not unsound:
         detail = f"{summary}: {first.thing} {first.says} (use --unsound to override)"
         raise Unavailable(detail, definite=True)
@@ -177,7 +180,7 @@ class _Report:
         self._on_progress(name, 0, size)
         for item, description in problems:
             self.add_problem(name, item, description)
-        previous = self.checks.get(name, Check(name, 0, 0))
+        previous = self.checks.get(name, Check(name, looked_at=0, wrong=0))
         self.checks[name] = Check(name, max(size, previous.looked_at), previous.wrong)
         self._on_progress(name, size, size)
 
@@ -195,7 +198,7 @@ class _Report:
 
         Every problem is counted, but only the first `FINDINGS_PER_CHECK_MAX` of each check are listed.
         """
-        previous = self.checks.get(name, Check(name, 0, 0))
+        previous = self.checks.get(name, Check(name, looked_at=0, wrong=0))
         self.checks[name] = Check(name, previous.looked_at, previous.wrong + 1)
         if previous.wrong < FINDINGS_PER_CHECK_MAX:
             self.findings.append(Finding(name, item, description))
@@ -218,7 +221,7 @@ def _pages(
     while rows := tx.all(name, after=after, limit=limit):
         yield rows
         after = getattr(rows[-1], key)
-        seen = seen + len(rows)
+        seen += len(rows)
         report.advance(seen)
 
 
@@ -294,7 +297,9 @@ def _check_counts(tx: Transaction) -> Iterator[Problem]:
 
 def _check_blobs(tx: Transaction, report: _Report) -> Iterator[Problem]:
     row: BlobRow
-    for row in chain.from_iterable(_pages(tx, report, "blobs_to_check", "sha256", VERIFY_BYTES_PAGE, "")):
+    for row in chain.from_iterable(
+        _pages(tx, report, "blobs_to_check", "sha256", VERIFY_BYTES_PAGE, first="")
+    ):
         if not intact(tx, row):
             yield f"blob {row.sha256}", f"does not match its hash or its size of {row.size} bytes"
 
@@ -313,7 +318,7 @@ def _check_steps(tx: Transaction, report: _Report) -> Iterator[Problem]:
                     yield item, f"has lost its blob {sha256}"
         serial = rows[-1].serial
         number = rows[-1].number + 1
-        seen = seen + len(rows)
+        seen += len(rows)
         report.advance(seen)
 
 
@@ -350,6 +355,7 @@ def _check_tombstones(tx: Transaction) -> Iterator[Problem]:
     A tombstone without a task is allowed if the retention policy deleted that dead task.
     """
     rows: list[ProblemRow] = tx.all("tombstones_wrong", tombstones=TOMBSTONES)
+    # `thing` is "task ID" or "tombstone ID".
     removed = removed_tasks.of_tasks(tx, {row.thing.partition(" ")[2] for row in rows})
     for row in rows:
         leaves = removed.get(row.thing.partition(" ")[2])
@@ -382,7 +388,8 @@ class _Range(Struct):
 class _BudgetAudit:
     """Compares budgets with their costs.
 
-    On PostgreSQL, retention can commit between the reads of a correction. Their order then widens the range.
+    On PostgreSQL, retention can commit between the reads of a correction. The reads are ordered so that this
+    only widens the range of valid totals.
     """
 
     def __init__(self, tx: Transaction, imported_until: int, label: str = "") -> None:
@@ -394,7 +401,7 @@ class _BudgetAudit:
                 self._removed[name].append(row)
 
     def wrong(self, page: Sequence[BudgetRow]) -> Iterator[tuple[BudgetRow, BudgetRow]]:
-        """Yield each wrong one of some consecutive budgets in its current period, with its correction."""
+        """Yield `(stored, corrected)` for each budget in `page` whose total is wrong in its current period."""
         tx = self._tx
         now = rfc3339(self._tx.now)
         times = dict(imported_until=self._imported_until, commit_us=_COMMIT_US)
@@ -416,8 +423,8 @@ class _BudgetAudit:
         start = named_budgets.first_day(budget)
         usd = _Range()
         tokens = _Range()
-        for row in (each for each in charges if each.commit_day >= start):
-            if row.first_day < start <= row.last_day:  # only its change was charged, which is not recorded
+        for row in (charge for charge in charges if charge.commit_day >= start):
+            if row.first_day < start <= row.last_day:  # only an unrecorded increase was charged
                 usd.least = tokens.least = -inf
             is_certain = row.first_day >= start and not row.is_doubtful
             usd.add(row.usd, is_certain=is_certain)
@@ -448,7 +455,9 @@ def _check_budgets(tx: Transaction) -> Iterator[Problem]:
 def repair_budgets(engine: Engine) -> list[str]:
     """Correct each wrong budget in a separate transaction, and return their ids."""
     imported_until, budget_ids = engine.read(_find_wrong)
-    return [each for each in budget_ids if engine.submit(_correct, (each, imported_until)).result()]
+    return [
+        budget_id for budget_id in budget_ids if engine.submit(_correct, (budget_id, imported_until)).result()
+    ]
 
 
 def _find_wrong(tx: Transaction, runtime: Runtime) -> tuple[int, list[str]]:
