@@ -19,13 +19,16 @@ from tessera.agent_programs.record import AgentProgram
 PROGRAMS: Final[Mapping[str, AgentProgram]] = {
     program.name: program for program in (CLAUDE, CODEX, OPENCODE, GEMINI, QWEN)
 }
-# The programs that Tessera's own tests run. Only these can be live sessions and receive wakes directly.
+# The programs that Tessera's own tests run. Only these can run interactively and be prompted directly.
 TESTED: Final = tuple(name for name, program in PROGRAMS.items() if program.tested_version)
 
 
 def marker_in(environ: Mapping[str, str]) -> str | None:
     """Return the name of a variable which shows that an agent started this process, or None."""
-    names = ("TESSERA_WORKTREE", *(name for each in PROGRAMS.values() for name in each.marker_variables))
+    names = (
+        "TESSERA_WORKTREE",
+        *(name for program in PROGRAMS.values() for name in program.marker_variables),
+    )
     return next((name for name in names if environ.get(name)), None)
 
 

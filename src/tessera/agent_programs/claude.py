@@ -1,4 +1,8 @@
-"""How to find, configure and run the agent program Claude Code."""
+"""How to find, configure and run the agent program Claude Code.
+
+`record.py` explains the fields of `AgentProgram`. ACP is the Agent Client Protocol, through which Tessera
+controls an agent that it starts.
+"""
 
 from __future__ import annotations
 
@@ -66,9 +70,15 @@ def needs_keychain(settings: Settings, environ: Mapping[str, str]) -> bool:
 
 
 def _refresh(login: Settings) -> Iterator[Refresh]:
-    """Claude Code refreshes in a token's last five minutes, under a lock that the user's sessions share."""
-    yield Refresh(table(login, "claudeAiOauth"), 280, ("auth", "status"))
-    yield from (Refresh(table(tokens), 280, ("mcp", "list")) for tokens in table(login, "mcpOAuth").values())
+    """Yield the commands that refresh Claude Code's own login and those of its MCP servers.
+
+    It refreshes in a token's last five minutes, under a lock that the user's sessions share.
+    """
+    yield Refresh(table(login, "claudeAiOauth"), ahead_seconds=280, arguments=("auth", "status"))
+    yield from (
+        Refresh(table(tokens), ahead_seconds=280, arguments=("mcp", "list"))
+        for tokens in table(login, "mcpOAuth").values()
+    )
 
 
 CLAUDE: Final = AgentProgram(
@@ -97,15 +107,17 @@ CLAUDE: Final = AgentProgram(
         path_variable="CLAUDE_CODE_EXECUTABLE",
     ),
     acp_mode="default",
-    sandbox_env={"IS_SANDBOX": "1", "DISABLE_AUTOUPDATER": "1"},  # root may use bypassPermissions only then
+    # Without IS_SANDBOX, it refuses the mode bypassPermissions when it runs as root.
+    sandbox_env={"IS_SANDBOX": "1", "DISABLE_AUTOUPDATER": "1"},
     option_variables=(
         *("ANTHROPIC_*MODEL*", "ANTHROPIC_BETAS", "ANTHROPIC_CUSTOM_HEADERS", "API_TIMEOUT_MS", "BASH_*_MS"),
         *("CLAUDE_CODE_DISABLE_*", "CLAUDE_CODE_EFFORT_LEVEL", "CLAUDE_CODE_ENABLE_*", "CLAUDE_CODE_MAX_*"),
         *("CLAUDE_CODE_SKIP_*", "CLAUDE_CODE_SUBAGENT_MODEL", "CLAUDE_CODE_USE_*", "DISABLE_ERROR_REPORTING"),
         *("DISABLE_PROMPT_CACHING*", "DISABLE_TELEMETRY", "MAX_*_TOKENS", "MCP_*TIMEOUT"),
     ),
-    sandbox_settings={"sandbox": {"enabled": False}},  # its own cannot start in another as root
-    optional_hosts=("api.anthropic.com", "downloads.claude.ai"),  # the first, if a gateway serves the model
+    sandbox_settings={"sandbox": {"enabled": False}},  # as root, its sandbox cannot start inside Tessera's
+    # api.anthropic.com is optional if a gateway serves the model.
+    optional_hosts=("api.anthropic.com", "downloads.claude.ai"),
     inherited_files=("CLAUDE.md", ".mcp.json"),
     fork_arguments=("--fork-session", "--resume"),
 )

@@ -1,4 +1,8 @@
-"""How to find, configure and run the agent program Codex."""
+"""How to find, configure and run the agent program Codex.
+
+`record.py` explains the fields of `AgentProgram`. ACP is the Agent Client Protocol, through which Tessera
+controls an agent that it starts.
+"""
 
 from __future__ import annotations
 
@@ -46,11 +50,13 @@ _BUILT_IN: Final = {
 def _providers(settings: Settings, environ: Mapping[str, str], model: str | None) -> Iterator[Provider]:
     settings = settings | table(settings, "profiles", str(settings.get("profile")))
     name = str(settings.get("model_provider", "openai"))
-    own = table(settings, "model_providers", name)
-    variables = strings(own.get("env_key"), *table(own, "env_http_headers").values())
-    yield Provider(variables, strings(own.get("base_url")))
+    provider_settings = table(settings, "model_providers", name)
+    variables = strings(
+        provider_settings.get("env_key"), *table(provider_settings, "env_http_headers").values()
+    )
+    yield Provider(variables, strings(provider_settings.get("base_url")))
     yield _BUILT_IN.get(name, Provider())
-    if name == "openai" or own.get("requires_openai_auth"):
+    if name == "openai" or provider_settings.get("requires_openai_auth"):
         yield _OPENAI
         yield Provider(urls=strings(settings.get("openai_base_url"), settings.get("chatgpt_base_url")))
 
@@ -64,8 +70,9 @@ def _refresh(login: Settings) -> Iterator[Refresh]:
         '{"id": 1, "method": "initialize", "params": {"clientInfo": {"name": "tessera", "version": "1"}}}\n'
         '{"id": "last", "method": "account/read", "params": {"refreshToken": true}}\n'
     )
-    yield Refresh(table(login, "tokens"), 295, ("app-server",), requests=requests.replace("true", "false"))
-    yield Refresh(table(login, "tokens"), 900, ("app-server",), requests=requests)
+    unforced = requests.replace("true", "false")
+    yield Refresh(table(login, "tokens"), ahead_seconds=295, arguments=("app-server",), requests=unforced)
+    yield Refresh(table(login, "tokens"), ahead_seconds=900, arguments=("app-server",), requests=requests)
 
 
 CODEX: Final = AgentProgram(
@@ -79,7 +86,7 @@ CODEX: Final = AgentProgram(
             *("plugins", ".tmp/plugins", ".tmp/plugins.sha", ".tmp/*marketplaces", "packages/standalone"),
         ),
         logins=("auth.json",),
-        # If it can open this lock, it downloads its catalogue of plugins for every task.
+        # A directory in place of this lock file keeps Codex from downloading its plugin list for every task.
         placeholders={".tmp/plugins.sync.lock/.keep": ""},
     ),
     providers=_providers,
@@ -97,7 +104,8 @@ CODEX: Final = AgentProgram(
     ),
     acp_mode="workspace-write",
     labels_messages=True,
-    sandbox_mode="agent-full-access",  # its own sandbox forbids commits, and cannot start in another as root
+    # Codex's own sandbox forbids commits and, as root, cannot start inside Tessera's.
+    sandbox_mode="agent-full-access",
     optional_hosts=("ab.chatgpt.com",),
     path_variables=("CODEX_CA_CERTIFICATE",),
     fork_arguments=("fork", "--cd", "."),

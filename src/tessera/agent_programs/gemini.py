@@ -1,4 +1,8 @@
-"""How to find, configure and run the agent program Gemini CLI."""
+"""How to find, configure and run the agent program Gemini CLI.
+
+`record.py` explains the fields of `AgentProgram`. ACP is the Agent Client Protocol, through which Tessera
+controls an agent that it starts.
+"""
 
 from __future__ import annotations
 

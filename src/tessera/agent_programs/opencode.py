@@ -1,4 +1,8 @@
-"""How to find, configure and run the agent program opencode."""
+"""How to find, configure and run the agent program opencode.
+
+`record.py` explains the fields of `AgentProgram`. ACP is the Agent Client Protocol, through which Tessera
+controls an agent that it starts.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,7 @@ from tessera.agent_programs.record import AgentProgram, Directory, Provider, Ref
 
 INLINE_SETTINGS: Final = "OPENCODE_CONFIG_CONTENT"  # a variable that overrides the configuration files
 SETTINGS_FILE: Final = "OPENCODE_CONFIG"  # a variable that names one more of them
-_REFERENCE: Final = r"\{env:(\w+)\}"
+_ENV_REFERENCE: Final = r"\{env:(\w+)\}"
 # Without these it installs its plugin SDK from npm for every task, and waits for that.
 _INSTALLED: Final = {
     "node_modules/.keep": "",
@@ -81,22 +85,22 @@ def stored_logins(environ: Mapping[str, str]) -> dict[str, Settings]:
     if not (is_version_2() and any(DATA.path(environ).glob("*.db"))):
         return {}
     logins = json.loads(_output(["opencode", "auth", "export", "--standalone"], environ) or "[]")
-    return {each["integrationID"]: each["value"] for each in logins if each["active"]}
+    return {login["integrationID"]: login["value"] for login in logins if login["active"]}
 
 
 def _providers(settings: Settings, environ: Mapping[str, str], model: str | None) -> Iterator[Provider]:
     """Yield the LLM providers of the selected models, or all known providers if no model is selected."""
-    main = strings(model or settings.get("model"))
+    main_model = strings(model or settings.get("model"))
     others = (table(settings, "agent", name).get("model") for name in table(settings, "agent"))
-    names = {name.partition("/")[0] for name in strings(*main, settings.get("small_model"), *others)}
-    for name in names if main else {*_BUILT_IN, *table(settings, "provider")}:
-        own = table(settings, "provider", name)
-        listed = own["env"] if isinstance(own.get("env"), list) else []
-        urls = strings(own.get("api"), table(own, "options").get("baseURL"))
+    names = {name.partition("/")[0] for name in strings(*main_model, settings.get("small_model"), *others)}
+    for name in names if main_model else {*_BUILT_IN, *table(settings, "provider")}:
+        provider_settings = table(settings, "provider", name)
+        listed = provider_settings["env"] if isinstance(provider_settings.get("env"), list) else []
+        urls = strings(provider_settings.get("api"), table(provider_settings, "options").get("baseURL"))
         yield _BUILT_IN.get(name, Provider())
         yield Provider(
-            strings(*listed, *re.findall(_REFERENCE, str(own))),
-            tuple(re.sub(_REFERENCE, r"${\1}", url) for url in urls),
+            strings(*listed, *re.findall(_ENV_REFERENCE, str(provider_settings))),
+            tuple(re.sub(_ENV_REFERENCE, r"${\1}", url) for url in urls),
         )
 
 
@@ -106,14 +110,21 @@ def _refresh(login: Settings) -> Iterator[Refresh]:
     opencode refreshes only to call a model. So it is shown the token as expired, and calls a model that does
     not exist. Version 2 does not use the file, and would start its shared server with these settings.
     """
-    for name in login if login and not is_version_2() else ():
+    if not login or is_version_2():
+        return
+    for name in login:
         env = {
             "OPENCODE_AUTH_CONTENT": json.dumps(login | {name: table(login, name) | {"expires": 1}}),
             "OPENCODE_DB": ":memory:",
             "OPENCODE_PERMISSION": '{"*": "deny"}',
             INLINE_SETTINGS: json.dumps({"share": "disabled", "provider": {name: {"models": {"none": {}}}}}),
         }
-        yield Refresh(table(login, name), 300, ("run", "--title=login", f"--model={name}/none", "Hi"), env)
+        yield Refresh(
+            table(login, name),
+            ahead_seconds=300,
+            arguments=("run", "--title=login", f"--model={name}/none", "Hi"),
+            env=env,
+        )
 
 
 OPENCODE: Final = AgentProgram(

@@ -1,4 +1,8 @@
-"""How to find, configure and run the agent program Qwen Code."""
+"""How to find, configure and run the agent program Qwen Code.
+
+`record.py` explains the fields of `AgentProgram`. ACP is the Agent Client Protocol, through which Tessera
+controls an agent that it starts.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +53,9 @@ QWEN: Final = AgentProgram(
         logins=("oauth_creds.json",),
     ),
     providers=_providers,
-    refresh=lambda login: [Refresh(login, 30, ("--approval-mode=plan", "--prompt=Reply with OK."))],
+    refresh=lambda login: [
+        Refresh(login, ahead_seconds=30, arguments=("--approval-mode=plan", "--prompt=Reply with OK."))
+    ],
     settings_files=("settings.json",),
     acp_arguments=("--acp",),
     acp_mode="default",  # in `auto`, its default, a model approves commands

@@ -1,4 +1,8 @@
-"""`AgentProgram`, which describes how to find, configure and run a coding agent such as Claude Code."""
+"""`AgentProgram`, which describes how to find, configure and run a coding agent such as Claude Code.
+
+Tessera controls the agents that it starts through the Agent Client Protocol (ACP), usually in a sandbox. In
+the comments on the fields, "it" is the agent program.
+"""
 
 from __future__ import annotations
 
