@@ -134,11 +134,8 @@ def _role_row(tx: Transaction, caller: Caller, definition: RoleDefinition) -> Ro
             "topic_id: an existing role cannot switch to another topic (log of claims): omit `topic_id`, "
             "or define a new role"
         )
-    topic_owner: RoleRow | None = tx.one("role_of_topic", topic_id=topic_id)
-    if topic_owner is not None and (topic_owner.workspace_id, topic_owner.role_id) != (
-        request.workspace_id,
-        request.role_id,
-    ):
+    owner: RoleRow | None = tx.one("role_of_topic", topic_id=topic_id)
+    if owner is not None and (owner.workspace_id, owner.role_id) != (request.workspace_id, request.role_id):
         raise IdempotencyConflict(
             "topic_id: another role already logs its task claims to this topic: give each role its own "
             "topic; on Hedera, create one with `tessera lite topic`"

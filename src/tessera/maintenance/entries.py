@@ -136,9 +136,7 @@ class TaskEntry(Model, frozen=True, tag="task"):
     unique_seconds: Seconds | None = None  # null: until the task is claimed
     unique_key_released: bool | UnsetType = UNSET  # another task has taken the key over
     inherited_children: list[KnownId] | UnsetType = UNSET  # of a requeued parent
-    later: dict[KnownId, str] | UnsetType = (
-        UNSET  # `created_at` of the related tasks that come later in the file
-    )
+    later: dict[KnownId, str] | UnsetType = UNSET  # `created_at` of related tasks that are later in the file
     not_exported: list[KnownId] | UnsetType = UNSET  # children and successors in queues outside the export
     missing_inputs: bool | UnsetType = UNSET  # retention removed a child or a dependency
     progress: TaskProgress | UnsetType = UNSET

@@ -42,11 +42,8 @@ def _rules() -> dict[int, tuple[int, int]]:
     rules["lease_lapsed"] = leased, failing
     rules["submitted"] = leased, _BIT[STATES[DONE]] | failing
     rules["imported"] = _BIT[_NOTHING], sum(_BIT[state] for state in STATES)
-    for event in (
-        "retry_scheduled",
-        "dead_lettered",
-        "released",
-    ):  # after a failed submit or an expired lease
+    # These can follow a failed submit or an expired lease.
+    for event in ("retry_scheduled", "dead_lettered", "released"):
         rules[event] = rules[event][0] | failing, rules[event][1]
     return {EVENT_NUMBER[event]: rule for event, rule in rules.items()}
 

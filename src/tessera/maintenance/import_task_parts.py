@@ -234,11 +234,8 @@ class TaskParts:
             at = task.updated_at
         else:
             return False
-        if (stored_hashes, state, at) != (
-            exported_hashes,
-            STATE_NUMBER[last.state],
-            instant(last.at, "receipts.at"),
-        ):
+        exported = (exported_hashes, STATE_NUMBER[last.state], instant(last.at, "receipts.at"))
+        if (stored_hashes, state, at) != exported:
             raise Conflict(OTHER_TASK)
         return True
 

@@ -401,7 +401,7 @@ class _BudgetAudit:
                 self._removed[name].append(row)
 
     def wrong(self, page: Sequence[BudgetRow]) -> Iterator[tuple[BudgetRow, BudgetRow]]:
-        """Yield `(stored, corrected)` for each budget in `page` whose total is wrong in its current period."""
+        """Yield `(stored, corrected)` for each budget in `page` with a wrong total in its current period."""
         tx = self._tx
         now = rfc3339(self._tx.now)
         times = dict(imported_until=self._imported_until, commit_us=_COMMIT_US)

@@ -35,9 +35,8 @@ from tessera.wake.sessions.session import Session
 from tessera.wake.storage.deliveries import Delivery
 from tessera.wake.storage.rows import EndpointRow, MessageRow
 
-INTERRUPTING: Final = json_text(
-    INTERRUPT_METADATA
-)  # the stored metadata of a prompt that may interrupt a turn
+# The stored metadata of a prompt that may interrupt a turn.
+INTERRUPTING: Final = json_text(INTERRUPT_METADATA)
 READY_SECONDS = 3.0
 WRITE_SECONDS = WRITE_US / 1e6
 Send = Callable[[dict[str, Any]], Awaitable[None]]

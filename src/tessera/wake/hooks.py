@@ -104,11 +104,8 @@ def _own_endpoint(
         if endpoint["state"] not in ("live", "stale"):
             continue
         target = endpoint["target"]
-        is_this_pane = (target.get("socket"), target.get("server_pid"), target.get("pane")) == (
-            socket,
-            server_pid,
-            pane,
-        )
+        target_pane = (target.get("socket"), target.get("server_pid"), target.get("pane"))
+        is_this_pane = target_pane == (socket, server_pid, pane)
         if endpoint["name"] == session or (endpoint["kind"] == "tmux" and is_this_pane):
             return endpoint["endpoint_id"]
     return None

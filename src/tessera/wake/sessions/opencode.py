@@ -59,13 +59,8 @@ _NON_INTERACTIVE_COMMANDS: Final = frozenset(
      "models", "plug", "plugin", "pr", "providers", "run", "serve", "session", "stats", "uninstall",
      "upgrade", "web", "--version"}
 )  # fmt: skip
-_COMMANDS_OF_VERSION_2: Final = (
-    "api",
-    "pair",
-    "reload",
-    "service",
-    "update",
-)  # version 1 takes them for paths
+# Version 1 treats these words as directory names.
+_COMMANDS_OF_VERSION_2: Final = ("api", "pair", "reload", "service", "update")
 SERVER_KEY: Final = "OPENCODE_SERVER_PASSWORD"  # Defined by opencode for servers and clients.
 _T = TypeVar("_T")
 

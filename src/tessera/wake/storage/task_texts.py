@@ -30,9 +30,8 @@ class TaskTexts:
     """The bodies that are not stored, by message id."""
 
     def __init__(self) -> None:
-        self._bodies: dict[
-            str, str
-        ] = {}  # a released body becomes "", which `is_lost` tells from a missing one
+        # A released body becomes "", so that `is_lost` can distinguish it from a missing one.
+        self._bodies: dict[str, str] = {}
 
     def hold(self, client_id: str, message_id: str, body: str) -> str:
         """Return a new wake's `stored_body`, and hold the original if that differs."""
@@ -46,7 +45,7 @@ class TaskTexts:
             self._bodies[message_id] = ""
 
     def for_delivery(self, row: MessageRow) -> MessageRow:
-        """Return a wake with the body to deliver: its original text if that is still held, or the stand-in."""
+        """Return a wake with the body to deliver: its original text if still held, or the stand-in."""
         if row.client_id != MCP_CLIENT_ID:
             return row
         if body := self._bodies.get(row.message_id):
