@@ -320,6 +320,7 @@ async def _fail_until_retried(error: TaskFailed) -> None:
         if context.task_id == failed_task:
             raise error
 
+    # Histories record the names of these functions and of the variables that they capture, so keep them.
     await context.step(
         "invalid output", give_up, error.task_id, await context.step("task id", _task_id, error.task_id)
     )

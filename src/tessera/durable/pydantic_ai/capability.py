@@ -422,7 +422,7 @@ async def group(context: TaskContext, name: str, inputs: object) -> AsyncIterato
     Raises:
         CodeChanged: An earlier attempt had different inputs at this point of the task function.
     """
-    step = StepCall(context._calls, name, partial(_group_marker, inputs), StepOptions())
+    step = StepCall(context._calls, name, partial(_start, inputs), StepOptions())
     await step.run()
     token = group_key.set(step.identity.key)
     try:
@@ -462,8 +462,11 @@ def _in_group(label: str) -> str:
     return digest(group_key.get(), label)[:16]
 
 
-async def _group_marker(inputs: object) -> None:
-    """Do nothing. `group()` runs this as a step, so that a replay can detect a change in `inputs`."""
+async def _start(inputs: object) -> None:
+    """Do nothing. `group()` runs this as a step, so that a replay can detect a change in `inputs`.
+
+    Histories record the name of a step's function, so keep it.
+    """
 
 
 def _tool_call_label(event: Literal["asked", "ran", "rejected"], run_step: int, call_id: str | None) -> str:
