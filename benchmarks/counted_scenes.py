@@ -11,6 +11,7 @@ import os
 import random
 import sys
 from collections.abc import Callable
+from importlib import import_module
 from pathlib import Path
 
 import tessera
@@ -18,6 +19,7 @@ from benchmarks import worker_scenes
 
 MARK = "getloadavg"  # valgrind starts a new count at this libc function, which nothing else calls
 BRIEF = {"text": "x" * 280}
+RELAXED_TIMES = {"TICK_SECONDS": 60, "SLOW_SECONDS": 60, "TICK_SECONDS_MIN": 5}
 WORKER_CALLS = 128
 
 
@@ -145,11 +147,12 @@ def submits(directory: str) -> None:
 
 def worker(directory: str) -> None:
     """Count steps and tasks through a worker."""
-    from tessera.worker import batches, link, watchdog
+    import_module("tessera.worker")
 
     # Valgrind is so slow that the worker would otherwise react as if its loop or its store had stalled.
-    watchdog.TICK_SECONDS = batches.SLOW_SECONDS = 60
-    link.TICK_SECONDS_MIN = 5
+    # The modules that define these constants differ between commits.
+    for module in (module for name, module in sys.modules.items() if name.startswith("tessera.worker.")):
+        vars(module).update({name: value for name, value in RELAXED_TIMES.items() if name in vars(module)})
     for name, scene in worker_scenes.SCENES.items():
         if scene.over_http or (scene.unit == "typed task" and scene.concurrency > 8):
             continue  # the service is not counted; the other takes minutes, and runs the same code

@@ -139,5 +139,5 @@ class WakeHost:
                     agent.node.spawn(agent.take_turn)
 
 
-async def _find_nothing(*_):
+async def _find_nothing(*_, **__):
     return ()
