@@ -144,7 +144,9 @@ def test_every_public_class_and_every_class_in_its_fields_is_found(source, prese
         counterpart = resolve_name(":".join(present[way]))
         assert classes.find(f"{module}:{name}") is counterpart, way
         if issubclass(counterpart, Exception):
-            assert next(exceptions._candidates([[module, name]])) is counterpart, way
+            found = list(exceptions._candidates([[module, name]]))
+            assert counterpart in found, way
+            assert all(issubclass(each, counterpart) for each in found), way  # a run may add a subclass
 
 
 def test_no_internal_class_has_the_name_of_a_public_class_of_its_area() -> None:
