@@ -40,14 +40,14 @@ pytestmark = pytest.mark.costly
 MERGING = {"merge": True, "ci": False, "ignore_jobs": ("*",)}
 both_ways = pytest.mark.parametrize("rules", [None, MERGING], ids=["direct", "pull request"])
 # Takes the specs of an agent and a lander. Lands the first issue, and opens a pull request for the second.
+# Runs on release 0.7, and therefore uses its module paths.
 RELEASED = """
 import json, os, sys, msgspec.inspect, tessera
 from tessera.core.runtime import real_runtime
-from tessera.landing import poller
-from tessera.team.supervisor import lander
-from tessera.repository.forges.connect import open_forge
-from tessera.repository.worker_spec import WorkerSpec
-from tessera.team.supervisor.workers import agent_worker
+from tessera.swarm import lander, poller
+from tessera.swarm.forges.connect import open_forge
+from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.supervisor.workers import agent_worker
 from tessera.worker.reports import Log
 
 class Reporter(Log):

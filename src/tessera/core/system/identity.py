@@ -17,8 +17,6 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from tessera.core.system.disk_writes import write_atomically
-
 _HOST_NAMESPACE: Final = "pid:[4026531836]"  # a constant of Linux
 _START_FIELD: Final = 19  # of /proc/PID/stat, counted from the end of the program's name
 
@@ -69,6 +67,8 @@ def system_id() -> bytes:
 
 def _stored(path: Path) -> str:
     """Return the host name in the file `path`, writing the current one there if it has none."""
+    from tessera.core.system.disk_writes import write_atomically  # imported lazily: it needs POSIX
+
     with suppress(FileNotFoundError):
         if name := path.read_text(encoding="utf-8").strip():
             return name
