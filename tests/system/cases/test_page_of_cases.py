@@ -12,7 +12,7 @@ import pytest
 HERE = Path(__file__).parent
 FILES = [
     path
-    for name in ("system/cases", "service", "system/chaos")
+    for name in ("system/cases", "server", "system/chaos")
     for path in (HERE.parents[1] / name).glob("test_*.py")
 ]
 
