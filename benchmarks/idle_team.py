@@ -20,10 +20,10 @@ from tests.system.agents.model import Model
 AGENTS = 20
 
 
-def used_seconds(workers: psutil.Process) -> float:
+def used_seconds(supervisor: psutil.Process) -> float:
     """Return the CPU time of `tessera up`, its components, their exited children and the tmux servers."""
-    ours = [workers, *workers.children()]
-    for process in workers.children(recursive=True):
+    ours = [supervisor, *supervisor.children()]
+    for process in supervisor.children(recursive=True):
         with suppress(psutil.Error):
             ours += [process] if process.name().startswith("tmux: server") else []
     return sum(sum(process.cpu_times()[:4]) for process in ours)
@@ -36,11 +36,11 @@ def share(seconds: float, *options: str) -> float:
         # exclude the wake service from the measurement
         (home.path / ".config" / "gita" / "repos.csv").unlink()
         home.run("tessera", "init", "--agent", "claude", "--count", str(AGENTS), *options)
-        workers = psutil.Process(home.start("tessera", "up").pid)
+        supervisor = psutil.Process(home.start("tessera", "up").pid)
         time.sleep(seconds)
-        before = used_seconds(workers)
+        before = used_seconds(supervisor)
         time.sleep(seconds)
-        used = used_seconds(workers) - before
+        used = used_seconds(supervisor) - before
         home.run("tessera", "down")
         return used / seconds
 

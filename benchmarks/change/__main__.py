@@ -42,13 +42,13 @@ def compare(source: Path, directory: Path, options: argparse.Namespace) -> tuple
     ours, theirs = (Copy(source, directory / side / source.name, options.home) for side in ("team", "hand"))
     given = options.settings.glob(f"{source.name}.toml") if options.settings else ()
     settings = copies.settings_of(ours, next(iter(given), None))
-    workers = config.parse(settings.encode(), ours.root / config.FILE)
-    if not workers.landing.parts:
+    team_config = config.parse(settings.encode(), ours.root / config.FILE)
+    if not team_config.landing.parts:
         sys.exit(f"No check was detected in {source}. Give it settings with --settings.")
     edit = copies.edit_command(options.file, options.line)
-    copies.by_hand(theirs, workers, edit, 0)
+    copies.by_hand(theirs, team_config, edit, 0)
     numbers = range(1, options.changes + 1)
-    hands = [copies.by_hand(theirs, workers, edit, number) for number in numbers]
+    hands = [copies.by_hand(theirs, team_config, edit, number) for number in numbers]
     timings = []
     with lead.team(ours, settings, f"sleep {options.work}; {edit}") as team:
         for number in numbers:

@@ -97,21 +97,21 @@ def plain_setup(copy: Copy, workspace: config.Workspace) -> str:
     return " && ".join(config.Part(each.directory, " && ".join(each.setup)).text for each in tools)
 
 
-def by_hand(copy: Copy, workers: config.TeamConfig, edit: str, number: int) -> Timing:
+def by_hand(copy: Copy, settings: config.TeamConfig, edit: str, number: int) -> Timing:
     """Make a change in a new worktree, with the settings' own commands."""
     worktree = copy.root.with_name(f"worktree-{number}")
     caches = {
         f"TESSERA_CACHE_{name.upper().replace('-', '_')}": str(copy.root.with_name(f"cache-{name}"))
-        for name in workers.workspace.caches
+        for name in settings.workspace.caches
     }
     env = copy.env | caches | {"TESSERA_WORKTREE": str(worktree), "number": str(number)}
-    env = environment.extended(env, workers.workspace.env)
+    env = environment.extended(env, settings.workspace.env)
 
     def run(*commands: str | None) -> None:
         for command in filter(None, commands):
             copy.run("sh", "-c", command, cwd=worktree, env=env)
 
-    setup = plain_setup(copy, workers.workspace)
+    setup = plain_setup(copy, settings.workspace)
     started = time.monotonic()
     copy.run("git", "worktree", "add", "--quiet", "-b", worktree.name, str(worktree))
     run(setup)
@@ -119,8 +119,8 @@ def by_hand(copy: Copy, workers: config.TeamConfig, edit: str, number: int) -> T
     run(edit)
     worked = time.monotonic()
     run("git add --all && git commit --quiet --message 'chore: add a line'")
-    run(*(f"({part.text}) || true" for part in workers.landing.parts))  # the team accepts known failures too
-    run(workers.workspace.teardown)
+    run(*(f"({part.text}) || true" for part in settings.landing.parts))  # the team accepts known failures too
+    run(settings.workspace.teardown)
     copy.run("git", "merge", "--quiet", "--ff-only", worktree.name)
     copy.run("git", "worktree", "remove", "--force", str(worktree))
     return Timing(time.monotonic() - started, ready - started, worked - ready)

@@ -168,11 +168,11 @@ def test_one_question_covers_the_earlier_settings_and_the_consent(run, answer, l
 
     assert run("team", input=f"{answer}\n").stderr.count("?") == 1
 
-    workers = approved().settings
+    settings = approved().settings
     if answer == "keep":
-        assert (FILE.read_bytes(), workers.sandbox.enabled) == (text.encode(), False)
+        assert (FILE.read_bytes(), settings.sandbox.enabled) == (text.encode(), False)
     else:
-        assert (workers.sandbox, workers.workspace.copy) == (config.Sandbox(), ("/samples",))
+        assert (settings.sandbox, settings.workspace.copy) == (config.Sandbox(), ("/samples",))
         assert config.read(FILE).sandbox == config.Sandbox()
         assert f"# a comment of the user's{line_end}".encode() in FILE.read_bytes()
     assert "idle" in run("team").stdout
@@ -182,8 +182,8 @@ def test_one_question_covers_the_earlier_settings_and_the_consent(run, answer, l
 def test_the_one_question_keeps_only_what_this_machine_needs(run):
     used_by_an_earlier_version()
     assert "with an open network, and remove the other values?" in run("team", input="y\n").stderr
-    workers = config.read(FILE)
-    assert (workers.sandbox.network, workers.workspace.copy) == ("open", ("/samples",))
+    settings = config.read(FILE)
+    assert (settings.sandbox.network, settings.workspace.copy) == ("open", ("/samples",))
 
 
 def test_a_file_that_only_an_earlier_init_wrote_is_questioned_unless_it_is_committed(run):

@@ -52,9 +52,9 @@ class WatchedWorkers:
         project.write(file, text)
         self.cli.run("up", plan or file, *flags)
         self.lines = []
-        workers = config.read(project.path / config.FILE)
+        settings = config.read(project.path / config.FILE)
         repository = Repository(project.path, real_runtime())
-        self.watch = plan_watch.WatchedPlans(workers, repository, project.store, Advice(), self.lines.append)
+        self.watch = plan_watch.WatchedPlans(settings, repository, project.store, Advice(), self.lines.append)
         self.watch.start(None, project.env["TESSERA_STORE"])
 
     def edit(self, text, file="tasks.md"):

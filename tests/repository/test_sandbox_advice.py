@@ -42,10 +42,10 @@ def test_the_remedy_fits_the_system(tmp_path, file, advice):
 )
 def test_the_printed_lines_reveal_the_hidden_credentials(tmp_path, monkeypatch, environ, expected):
     def warnings(lines):
-        workers = config.parse(
+        settings = config.parse(
             f'[[agents]]\nprogram = "claude"\n[sandbox]\nnetwork = "open"\n{lines}'.encode(), tmp_path
         )
-        return list(missing_access.model_warnings(workers, {"HOME": str(tmp_path), **environ}))
+        return list(missing_access.model_warnings(settings, {"HOME": str(tmp_path), **environ}))
 
     monkeypatch.setenv("HOME", str(tmp_path))
     for name in (".aws", ".config/gcloud"):
@@ -75,8 +75,8 @@ def test_global_packages_of_pnpm_and_the_versions_of_mise(project, tmp_path, mon
 
 def test_a_mac_user_is_asked_for_a_token_if_claude_code_has_no_other_login(tmp_path, monkeypatch):
     def asks(program="claude", lines="", **environ):
-        workers = config.parse(f'[[agents]]\nprogram = "{program}"\n[sandbox]\n{lines}'.encode(), tmp_path)
-        found = missing_access.model_warnings(workers, {"HOME": str(tmp_path), **environ})
+        settings = config.parse(f'[[agents]]\nprogram = "{program}"\n[sandbox]\n{lines}'.encode(), tmp_path)
+        found = missing_access.model_warnings(settings, {"HOME": str(tmp_path), **environ})
         return "CLAUDE_CODE_OAUTH_TOKEN" in "".join(found)
 
     monkeypatch.setenv("HOME", str(tmp_path))
@@ -107,9 +107,9 @@ def test_a_client_certificate_is_named_and_an_authority_is_readable(tmp_path, mo
     named = {"NODE_EXTRA_CA_CERTS": str(tmp_path / "ca.pem"), "SSL_CERT_FILE": str(key)}
     write(tmp_path / ".claude/settings.json", json.dumps({"env": named}))
     environ = {"HOME": str(tmp_path), "CLAUDE_CODE_CLIENT_CERT": str(key)}
-    workers = config.parse(b'[[agents]]\nprogram = "claude"', tmp_path)
+    settings = config.parse(b'[[agents]]\nprogram = "claude"', tmp_path)
 
-    (warning,) = missing_access.model_warnings(workers, environ)
+    (warning,) = missing_access.model_warnings(settings, environ)
 
     assert tomllib.loads(warning.partition("\n")[2]) == {
         "env": ["CLAUDE_CODE_CLIENT_CERT"],
@@ -121,9 +121,9 @@ def test_a_client_certificate_is_named_and_an_authority_is_readable(tmp_path, mo
 def test_the_printed_lines_make_the_users_mcp_servers_work(project, tmp_path, monkeypatch):
     def warnings(lines):
         agents = "".join(f'[[agents]]\nprogram = "{name}"\n' for name in ("claude", "codex", "opencode"))
-        workers = config.parse(f"{agents}[sandbox]\nnetwork = []\n{lines}".encode(), tmp_path)
+        settings = config.parse(f"{agents}[sandbox]\nnetwork = []\n{lines}".encode(), tmp_path)
         return list(
-            missing_access.mcp_server_warnings(workers, checkout, {"HOME": str(home), "PATH": "/usr/bin"})
+            missing_access.mcp_server_warnings(settings, checkout, {"HOME": str(home), "PATH": "/usr/bin"})
         )
 
     home = tmp_path / "user"

@@ -356,11 +356,11 @@ def test_detection(
     """The setup and the check suit the project, and agents may run the check."""
     repository.commit(files)
     output = repository.init("--no-sandbox")
-    workers = repository.settings
-    assert (repository.whole_setup, workers.landing.check) == (setup, check)
-    assert workers.landing.preflight == ("require" if check else "warn")
+    settings = repository.settings
+    assert (repository.whole_setup, settings.landing.check) == (setup, check)
+    assert settings.landing.preflight == ("require" if check else "warn")
     assert ("each change will wait for your approval" in output) == (check is None)
-    assert check is None or Rules(workers.agents[0].allow).allow(Request("execute", check), "/")
+    assert check is None or Rules(settings.agents[0].allow).allow(Request("execute", check), "/")
     assert str(repository.path) not in (repository.path / config.FILE).read_text()
 
 
@@ -507,15 +507,15 @@ def test_defaults_for_a_new_project(repository: Repository, tmp_path: Path) -> N
     repository.git("config", "commit.gpgsign", "true")
 
     assert "detected: uv (pyproject.toml), Cargo (Cargo.toml)" in repository.init("--no-sandbox")
-    workers = repository.settings
-    assert workers.sandbox == config.Sandbox(enabled=False)
-    assert workers.workspace.env == {
+    settings = repository.settings
+    assert settings.sandbox == config.Sandbox(enabled=False)
+    assert settings.workspace.env == {
         "PATH": "${TESSERA_WORKTREE}/.venv/bin:${PATH}",
         "VIRTUAL_ENV": "${TESSERA_WORKTREE}/.venv",
         "UV_PROJECT_ENVIRONMENT": ".venv",
         "CARGO_TARGET_DIR": "${TESSERA_WORKTREE}/target",
     }
-    assert workers.landing == config.Landing(
+    assert settings.landing == config.Landing(
         check=f"{PYTEST} && cargo test",
         strategy="squash",
         timeout_seconds=1800,
@@ -526,7 +526,7 @@ def test_defaults_for_a_new_project(repository: Repository, tmp_path: Path) -> N
         gates=True,
     )
     assert '\n# push = "team" ' in (repository.path / config.FILE).read_text()
-    rules = Rules(workers.agents[0].allow)
+    rules = Rules(settings.agents[0].allow)
     for command in (
         "pytest",
         "pytest -k a",
@@ -553,11 +553,11 @@ def test_the_sandbox_is_on_where_it_works(
     output = repository.init()
     assert "sandbox:  on (bubblewrap), with a closed network" in output
     assert "the sandbox hides the credentials in ~/.npmrc." in output
-    workers = repository.settings
-    assert (workers.sandbox, workers.agents[0].allow) == (config.Sandbox(), ())
-    assert workers.workspace.caches == {"downloads": ""}
-    assert workers.workspace.env["UV_CACHE_DIR"] == "${TESSERA_CACHE_DOWNLOADS}/uv"
-    assert workers.workspace.env["npm_config_cache"] == "${TESSERA_CACHE_DOWNLOADS}/npm"
+    settings = repository.settings
+    assert (settings.sandbox, settings.agents[0].allow) == (config.Sandbox(), ())
+    assert settings.workspace.caches == {"downloads": ""}
+    assert settings.workspace.env["UV_CACHE_DIR"] == "${TESSERA_CACHE_DOWNLOADS}/uv"
+    assert settings.workspace.env["npm_config_cache"] == "${TESSERA_CACHE_DOWNLOADS}/npm"
     assert '\n# read = ["~/.npmrc"] ' in (repository.path / config.FILE).read_text()
 
     (repository.path / config.FILE).unlink()
@@ -568,9 +568,9 @@ def test_the_sandbox_is_on_where_it_works(
     assert repository.settings.sandbox == config.Sandbox()
     (repository.path / config.FILE).unlink()
     repository.init("--no-sandbox")
-    workers = repository.settings
-    assert (workers.sandbox, workers.workspace.caches) == (config.Sandbox(enabled=False), {})
-    assert "execute pytest *" in workers.agents[0].allow
+    settings = repository.settings
+    assert (settings.sandbox, settings.workspace.caches) == (config.Sandbox(enabled=False), {})
+    assert "execute pytest *" in settings.agents[0].allow
 
 
 def test_options_override_detection(repository: Repository) -> None:
@@ -579,21 +579,21 @@ def test_options_override_detection(repository: Repository) -> None:
     check = 'test "a && rm -r b" = \U0001f600\\'
     options = ["--agent", "codex", "--model", "codex=small", "--count", "3", "--live", "--setup", "make deps"]
     repository.init(*options, "--check", check, "--into", "agents", "--push", "origin", "--no-sandbox")
-    workers = repository.settings
-    blocks = [(block.program, block.model, block.count, block.live) for block in workers.agents]
+    settings = repository.settings
+    blocks = [(block.program, block.model, block.count, block.live) for block in settings.agents]
     assert blocks == [("sh", None, 3, True), ("codex", "small", 3, True)]
-    assert (workers.workspace.setup, workers.landing.check) == ("make deps", check)
-    assert (workers.landing.into, workers.landing.push, workers.landing.preflight) == (
+    assert (settings.workspace.setup, settings.landing.check) == ("make deps", check)
+    assert (settings.landing.into, settings.landing.push, settings.landing.preflight) == (
         "agents",
         "origin",
         "warn",
     )
-    assert [rule for rule in workers.agents[0].allow if "rm" in rule] == [f"execute {check}"]
+    assert [rule for rule in settings.agents[0].allow if "rm" in rule] == [f"execute {check}"]
 
     printed = repository.init("--print", "--setup", "", "--model", "large")
     assert 'model = "large"' in printed
     assert "\nsetup =" not in printed
-    assert repository.settings == workers
+    assert repository.settings == settings
 
 
 def test_warnings(repository: Repository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -109,11 +109,11 @@ def test_flags_enable_the_sections(repository: Repository, monkeypatch: pytest.M
 
     assert config.parse(printed.encode(), Path()).forge == config.Forge("gitea", url)
     enabled = re.sub(r"(?m)^# (?=\[|(push|merge|label|person|program) =)", "", printed)
-    workers = config.parse(enabled.encode(), Path())
-    assert workers.review.person
-    assert workers.forge
-    assert workers.forge.pull_requests
-    assert workers.forge.issues
+    settings = config.parse(enabled.encode(), Path())
+    assert settings.review.person
+    assert settings.forge
+    assert settings.forge.pull_requests
+    assert settings.forge.issues
 
 
 def test_only_the_user_may_choose_plain_http(repository: Repository, probed: list[str]) -> None:

@@ -152,9 +152,9 @@ def test_each_project_with_tests_has_a_part(
     repository.commit(files)
     repository.write(node("scratch"))
     repository.init("--no-sandbox")
-    workers = repository.settings
-    assert (repository.whole_setup, workers.landing.check) == (" && ".join(setup), check)
-    assert Rules(workers.agents[0].allow).allow(Request("execute", workers.landing.tests), "/")
+    settings = repository.settings
+    assert (repository.whole_setup, settings.landing.check) == (" && ".join(setup), check)
+    assert Rules(settings.agents[0].allow).allow(Request("execute", settings.landing.tests), "/")
 
 
 @pytest.mark.parametrize(

@@ -54,9 +54,9 @@ class Setup:
 
     def check(self, landing: config.Landing = LANDING) -> str:
         """Run the start-up check, and return its messages."""
-        workers = config.TeamConfig((config.Agents(command="true"),), landing=landing, forge=self.settings)
+        settings = config.TeamConfig((config.Agents(command="true"),), landing=landing, forge=self.settings)
         messages: list[str] = []
-        require_forge(workers, Checkout(self.project.path), os.environ, messages.append, real_runtime())
+        require_forge(settings, Checkout(self.project.path), os.environ, messages.append, real_runtime())
         return "\n".join(messages)
 
     def problems(self, landing: config.Landing = LANDING) -> str:
@@ -269,11 +269,11 @@ def test_agents_cannot_change_or_reveal_what_the_token_command_uses(
     script = project.write(".git/token.sh", "echo value", executable=True)
     (tmp_path / "link").symlink_to(script)
     for command in (f"sh {script}", f"'{tmp_path}/link' --new"):
-        workers = config.TeamConfig((config.Agents(command="true"),), forge=settings(command))
+        team_config = config.TeamConfig((config.Agents(command="true"),), forge=settings(command))
         with pytest.raises(InvalidRequest, match="move the file out of"):
-            require_forge(workers, Checkout(project.path), os.environ, print, real_runtime())
+            require_forge(team_config, Checkout(project.path), os.environ, print, real_runtime())
         with pytest.raises(InvalidRequest, match="move the file out of"):  # as in `work` and `land`
-            Repository(project.path, real_runtime(), forge=workers.forge)
+            Repository(project.path, real_runtime(), forge=team_config.forge)
     monkeypatch.chdir(project.path)
     with pytest.raises(InvalidRequest, match=r"`token_command` under .* failed"):
         open_forge(settings("sh .git/token.sh"), os.environ, real_runtime())
