@@ -37,6 +37,7 @@ def keyed(service: RunningService, key: str) -> Iterator[str]:
             upstream.endheaders(body)
             response = upstream.getresponse()
             content = response.read()
+            upstream.close()  # first, because the client may have gone
             self.send_response(response.status)
             for name, value in response.getheaders():
                 if name.lower() not in _SKIPPED_HEADERS:
@@ -44,7 +45,6 @@ def keyed(service: RunningService, key: str) -> Iterator[str]:
             self.send_header("content-length", str(len(content)))
             self.end_headers()
             self.wfile.write(content)
-            upstream.close()
 
         do_GET = do_POST = do_DELETE = do_OPTIONS = _forward
 
