@@ -46,9 +46,9 @@ def compare(source: Path, directory: Path, options: argparse.Namespace) -> tuple
     if not team_config.landing.parts:
         sys.exit(f"No check was detected in {source}. Give it settings with --settings.")
     edit = copies.edit_command(options.file, options.line)
-    copies.by_hand(theirs, team_config, edit, 0)
+    copies.by_hand(theirs, team_config, options.file, edit, 0)
     numbers = range(1, options.changes + 1)
-    hands = [copies.by_hand(theirs, team_config, edit, number) for number in numbers]
+    hands = [copies.by_hand(theirs, team_config, options.file, edit, number) for number in numbers]
     timings = []
     with lead.team(ours, settings, f"sleep {options.work}; {edit}") as team:
         for number in numbers:

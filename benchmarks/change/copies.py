@@ -97,8 +97,8 @@ def plain_setup(copy: Copy, workspace: config.Workspace) -> str:
     return " && ".join(config.Part(each.directory, " && ".join(each.setup)).text for each in tools)
 
 
-def by_hand(copy: Copy, settings: config.TeamConfig, edit: str, number: int) -> Timing:
-    """Make a change in a new worktree, with the settings' own commands."""
+def by_hand(copy: Copy, settings: config.TeamConfig, file: str, edit: str, number: int) -> Timing:
+    """Change `file` in a new worktree, with the settings' own commands."""
     worktree = copy.root.with_name(f"worktree-{number}")
     caches = {
         f"TESSERA_CACHE_{name.upper().replace('-', '_')}": str(copy.root.with_name(f"cache-{name}"))
@@ -118,7 +118,7 @@ def by_hand(copy: Copy, settings: config.TeamConfig, edit: str, number: int) -> 
     ready = time.monotonic()
     run(edit)
     worked = time.monotonic()
-    run("git add --all && git commit --quiet --message 'chore: add a line'")
+    run(f"git add {shlex.quote(file)} && git commit --quiet --message 'chore: add a line'")
     run(*(f"({part.text}) || true" for part in settings.landing.parts))  # the team accepts known failures too
     run(settings.workspace.teardown)
     copy.run("git", "merge", "--quiet", "--ff-only", worktree.name)
