@@ -18,9 +18,9 @@ from tessera.access.grants import Caller
 from tessera.changes import stored
 from tessera.changes.chains import Chain
 from tessera.changes.loading import CardTask, Loader, Position, Positions, by_serial
-from tessera.changes.names import RETURNED, Cause, round_of, short_title
+from tessera.changes.names import RETURNED, Cause, author_name, round_of, short_title
 from tessera.changes.reviews.verdicts import Review
-from tessera.changes.state import FINAL_STAGES, Stage
+from tessera.changes.state import FINAL_STAGES, Need, Stage
 from tessera.changes.work import Work, work_in
 from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
@@ -30,7 +30,7 @@ from tessera.core.states import DONE, ENDED, FAILED
 from tessera.core.task_addresses import ORIGIN, agent_name
 from tessera.queue.lifecycle import handover
 from tessera.queue.models import TaskRef
-from tessera.queue.rows import ProgressRow
+from tessera.queue.rows import ProgressRow, TaskRow
 from tessera.queue.state import tasks
 from tessera.storage.port import Transaction
 
@@ -129,7 +129,7 @@ class Board(Struct, frozen=True):
     unpriced: int
     is_complete: bool
     newest: int  # the highest serial
-    reviews_asked: int  # the tasks in review that wait for a person's verdict in Tessera
+    needs: Counter[Need]  # the tasks that need the user
     states: Counter[str]  # the same tasks by the nearest state of a plain task, for headline figures
 
     @property
@@ -169,8 +169,7 @@ def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) 
         cards[card.position.stage].append(card)
     counts = {stage: len(entries) for stage, entries in columns.items()}
     newest = max(loader.tasks, default=0)
-    reviews_asked = sum(position.ask is not None for _, position in columns[Stage.IN_REVIEW])
-    states = Counter(position.state.counted_as for entries in columns.values() for _, position in entries)
+    states = [position.state for entries in columns.values() for _, position in entries]
     return Board(
         loader.queues,
         counts,
@@ -179,8 +178,8 @@ def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) 
         maker.unpriced,
         is_complete,
         newest,
-        reviews_asked,
-        states,
+        Counter(state.need for state in states if state.need),
+        Counter(state.counted_as for state in states),
     )
 
 
@@ -239,7 +238,8 @@ class CardMaker:
             worker_name = started_name or worker_name
             worker = worker_id.partition("@")[0]
             if saved.program or worker:
-                agent = started_name if started_name != worker_id else saved.program or worker
+                author = author_name(worker_id, task.task_id, task.queue)
+                agent = author if author != worker_id else saved.program or worker
                 model = saved.model or (spent.model if spent else "")
         spending = [self._spending.get(task.row.serial) for task in (*chain.tasks, *chain.landings)]
         paid = [
@@ -279,6 +279,11 @@ class CardMaker:
             or any(spent.unpriced for spent in spending if spent),
             is_delegated=ORIGIN in (first.row.labels or ""),
         )
+
+    def landing(self, task: CardTask) -> Landing:
+        """Return the checks, the review and the outcome of a landing whose card has been built."""
+        outcome = self._loader.outcomes.get(task.task_id)
+        return _landing(task.task_id, outcome, self.checkpoints.get(task.row.serial))
 
     def has_prices(self, chain: Chain[CardTask]) -> bool:
         """Return True if a task has a cost, or all its model calls were recorded as free."""
@@ -349,24 +354,7 @@ def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
     the board.
     """
     loader = Loader(tx, caller)
-    row = tasks.readable_task(tx, caller, request.task_id)
-    loader.add([row])
-    positions = Positions(loader)
-    task = loader.tasks.get(row.serial)
-    ids = {task.task_id, task.requeued_as} if task else set()
-    chain = next(
-        (
-            candidate
-            for candidate in positions.chains
-            if any(member.task_id in ids for member in (*candidate.tasks, *candidate.landings))
-        ),
-        None,
-    )
-    if chain is None:
-        raise NotFound(
-            "this task is not on the team board, which shows only the tasks that `tessera up` runs. "
-            "Look for it on its queue's page instead"
-        )
+    positions, chain = _load_chain(loader, tasks.readable_task(tx, caller, request.task_id))
     maker = CardMaker(loader, positions, [chain])
     first = chain.tasks[0]
     (card,) = maker.cards([(chain, positions.of(chain))])
@@ -377,14 +365,29 @@ def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
         text=text if isinstance(text := brief.get("do"), str) else "",
         created_at=first.row.created_at,
         work=_work(tx, chain),
-        landings=[
-            _landing(
-                landing.task_id,
-                loader.outcomes.get(landing.task_id),
-                maker.checkpoints.get(landing.row.serial),
-            )
-            for landing in chain.landings
-        ],
+        landings=[maker.landing(landing) for landing in chain.landings],
+    )
+
+
+def card_of(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> Card:
+    """Return the card of any task, even if its queue is not a team's, as with the tasks of a job."""
+    row = tasks.readable_task(tx, caller, request.task_id)
+    loader = Loader(tx, caller, {row.queue})
+    positions, chain = _load_chain(loader, row)
+    return CardMaker(loader, positions, [chain]).cards([(chain, positions.of(chain))])[0]
+
+
+def _load_chain(loader: Loader, row: TaskRow) -> tuple[Positions, Chain[CardTask]]:
+    loader.add([row])
+    positions = Positions(loader)
+    task = loader.tasks.get(row.serial)
+    ids = {task.task_id, task.requeued_as} if task else set()
+    for chain in positions.chains:
+        if any(member.task_id in ids for member in (*chain.tasks, *chain.landings)):
+            return positions, chain
+    raise NotFound(
+        "this task is not on the team board, which shows only the tasks that `tessera up` runs. "
+        "Look for it on its queue's page instead"
     )
 
 

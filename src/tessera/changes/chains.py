@@ -141,9 +141,14 @@ class Chain(Generic[M]):
         return self.status not in UNFINISHED
 
     @property
+    def is_still_landed(self) -> bool:
+        """True if a person has stopped a follow-up of landed work. `status` is that of the follow-up."""
+        return bool(self.landed_rounds) and self.status in STOPPED and self.status is not Status.FAILED
+
+    @property
     def landed_round(self) -> LandedRound[M] | None:
-        """The round of the newest commit if the status is `LANDED`, unless retention has removed that."""
-        is_known = self.status is Status.LANDED and not self.has_expired
+        """The round of the newest commit if the change is landed, unless retention has removed that."""
+        is_known = (self.status is Status.LANDED or self.is_still_landed) and not self.has_expired
         return self.landed_rounds[-1] if self.landed_rounds and (is_known or self.has_new_commit) else None
 
     @property

@@ -27,7 +27,7 @@ from tessera.changes.names import (
     original_id,
     with_landings,
 )
-from tessera.changes.state import FINAL_STAGES, Facts, Stage, State, state_of
+from tessera.changes.state import FINAL_STAGES, Facts, Need, Stage, State, state_of
 from tessera.core.canonical_json import json_text
 from tessera.core.documents import lenient
 from tessera.core.redaction import redact
@@ -309,7 +309,7 @@ class Positions:
             return Position(state, row.updated_at, _ending_note(chain, facts))
         if state.question:
             return self._asking(state, state.question, chain.last)
-        if state.stage is Stage.NEEDS_YOU:
+        if state.need is Need.ANSWER:
             return Position(state, row.updated_at, row.park_reason or "")
         if chain.landing:
             return Position(state, row.created_at, _landing_note(chain.landing, facts.checkpoint, line))
@@ -389,6 +389,8 @@ class Positions:
 
 
 def _ending_note(chain: Chain[CardTask], facts: Facts) -> str:
+    if chain.is_still_landed:
+        return f"Its follow-up was {chain.status}"
     if chain.last.state == "cancelled":
         return chain.last.row.cancel_reason or ""
     return WITHDRAWN if facts.is_withdrawn else chain.reason
@@ -400,7 +402,8 @@ def _landing_note(landing: CardTask, saved: stored.Checkpoint, progress_line: st
     if progress_line:
         return progress_line
     if saved.is_in_review:
-        return "the verdict is in" if saved.review and saved.review.was_asked else "waiting for a reviewer"
+        has_verdict = saved.review and saved.review.was_asked
+        return "the verdict is in" if has_verdict else "waiting for a reviewer agent"
     if saved.pull_request and saved.pull_request.waiting_for:
         return stored.waiting_text(saved.pull_request.waiting_for, saved.pull_request.detail)
     return "waiting to land"

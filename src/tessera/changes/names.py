@@ -14,7 +14,7 @@ from enum import StrEnum
 from typing import Any, Final
 
 from tessera.core.names import DELEGATED_PREFIX, TEAM_QUEUE
-from tessera.core.task_addresses import STARTED_WORKER
+from tessera.core.task_addresses import STARTED_WORKER, agent_name
 
 RETURNED: Final = "not_landed"  # the key of `Returned` in a brief
 WORK_FIELDS: Final = ("branch", "commit", "base", "other_bases", "includes")  # of an output, to build on it
@@ -131,6 +131,13 @@ def worker_titles(workers: Collection[str], queues: Iterable[str]) -> dict[str, 
         match[0]: title if titles.count(title) == 1 else f"{title} in {match[2]}"
         for match, title in zip(started, titles, strict=True)
     }
+
+
+def author_name(worker: str, task_id: str, queue: str | None) -> str:
+    """Return the name under which the web UI shows a task's agent, without its machine and checkout."""
+    name = agent_name(worker, task_id, queue)
+    started = STARTED_WORKER.fullmatch(name)
+    return started[1] if started else name
 
 
 def short_title(title: str, brief: Any) -> str:

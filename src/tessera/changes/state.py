@@ -33,7 +33,7 @@ class Stage(StrEnum):
     BLOCKED = "blocked"
     WORKING = "working"
     NEEDS_YOU = "needs-you"
-    IN_REVIEW = "in-review"
+    IN_REVIEW = "in-review"  # by an agent; a review by the user is `NEEDS_YOU`
     CHECKING = "checking"
     LANDED = "landed"
     UNCHANGED = "unchanged"
@@ -41,6 +41,16 @@ class Stage(StrEnum):
     FAILED = "failed"
     REJECTED = "rejected"
     CANCELLED = "cancelled"
+
+
+class Need(StrEnum):
+    """What a change needs from the user, most pressing first. `tessera status` lists each of these."""
+
+    ANSWER = "answer"
+    REVIEW = "review"  # of its commit or its pull request
+    UNBLOCK = "unblock"  # a problem or a failed dependency holds it up
+    INSPECT = "inspect"  # its agent is idle, but may still continue by itself
+    RETRY = "retry"  # it has failed, and was not dismissed
 
 
 _FINAL_STAGE_OF: Final = {
@@ -109,33 +119,43 @@ class State:
         status: The word that `tessera status` and the summary of `tessera up` use.
         counted_as: The nearest state of a plain task, such as "ready", for totals that include both.
         question: The open question to show.
-        needs_user: True if it cannot finish without a person. An idle agent may still continue by itself.
+        need: What the user should do about it, if anything.
     """
 
     stage: Stage
     status: Status
     counted_as: str
     question: Question | None = None
-    needs_user: bool = False
+    need: Need | None = None
+
+    @property
+    def needs_user(self) -> bool:
+        """True if it is unfinished, and cannot finish without a person."""
+        return self.need in (Need.ANSWER, Need.REVIEW, Need.UNBLOCK)
 
 
 def state_of(chain: Chain[Any], facts: Facts) -> State:
     """Return the state of a change."""
+    if chain.is_still_landed:
+        return State(Stage.LANDED, Status.LANDED, "done")
     if facts.is_withdrawn and chain.status in STOPPED:
         return State(Stage.CANCELLED, Status.REPLACED if facts.is_replaced else Status.CANCELLED, "cancelled")
     if stage := _FINAL_STAGE_OF.get(chain.status):
-        return State(stage, chain.status, _COUNTED_AS[stage])
+        need = Need.RETRY if stage is Stage.FAILED else None
+        return State(stage, chain.status, _COUNTED_AS[stage], need=need)
 
     question = min(facts.questions, key=_rank, default=None)
     stage = _stage_of_question(question) if question else _stage_without_question(chain, facts)
     status = _unfinished_status(chain, facts)
     counted_as = "leased" if chain.last.state == "leased" else _COUNTED_AS.get(stage, "waiting")
-    needs_user = (
-        status is Status.BLOCKED
-        or (question is not None and kind_of(question) is None)
-        or facts.awaits_approval
-    )
-    return State(stage, status, counted_as, question, needs_user)
+    return State(stage, status, counted_as, question, _need(stage, status, question, facts))
+
+
+def need_of(question: Question) -> Need:
+    """Return what an open question needs from the user, whether or not its task is a change."""
+    if kind := kind_of(question):
+        return Need.INSPECT if kind is Kind.IDLE else Need.UNBLOCK
+    return Need.REVIEW if question.purpose == "review" else Need.ANSWER
 
 
 def tally(counts: Mapping[Status, int]) -> str:
@@ -149,10 +169,21 @@ def _rank(question: Question) -> int:
     return {None: 0, Kind.IDLE: 1}.get(kind_of(question), 2)
 
 
+def _need(stage: Stage, status: Status, question: Question | None, facts: Facts) -> Need | None:
+    """Return what an unfinished change needs from the user."""
+    if question and need_of(question) is not Need.INSPECT:
+        return need_of(question)
+    if status is Status.BLOCKED:
+        return Need.UNBLOCK
+    if facts.awaits_approval:
+        return Need.REVIEW
+    if question:
+        return Need.INSPECT
+    return Need.ANSWER if stage is Stage.NEEDS_YOU else None  # an early release stored no question
+
+
 def _stage_of_question(question: Question) -> Stage:
-    if question.purpose == "review":
-        return Stage.IN_REVIEW
-    return Stage.NEEDS_YOU if kind_of(question) in (None, Kind.IDLE) else Stage.BLOCKED
+    return Stage.BLOCKED if need_of(question) is Need.UNBLOCK else Stage.NEEDS_YOU
 
 
 def _stage_without_question(chain: Chain[Any], facts: Facts) -> Stage:
@@ -167,9 +198,11 @@ def _stage_without_question(chain: Chain[Any], facts: Facts) -> Stage:
 
 
 def _stage_of_landing(task_state: str, facts: Facts) -> Stage:
+    if facts.awaits_approval:
+        return Stage.NEEDS_YOU
     if facts.checkpoint.lands_after and task_state == "ready":
         return Stage.CHECKING
-    return Stage.IN_REVIEW if facts.checkpoint.is_in_review or facts.awaits_approval else Stage.CHECKING
+    return Stage.IN_REVIEW if facts.checkpoint.is_in_review else Stage.CHECKING
 
 
 def _unfinished_status(chain: Chain[Any], facts: Facts) -> Status:

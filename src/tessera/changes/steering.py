@@ -76,6 +76,16 @@ def redo(store: Tessera, task_id: str, comment: str, name: str) -> str:
     return new_id
 
 
+def retry(store: Tessera, task_id: str, advice: str, name: str) -> None:
+    """Retry a failed or cancelled task, round or landing. Unless `advice` is blank, an agent receives it."""
+    if advice.strip() and is_coding_task(store, task_id):
+        redo(store, task_id, advice, name)
+        return
+    if advice.strip():
+        store.note(checked(advice), task_id, worker=name)
+    return_to_leads(store, [_requeued(store, task_id)])
+
+
 def return_to_leads(store: Tessera, retries: Collection[str]) -> None:
     """Let leads wait again for their tasks whose later rounds or landings are among `retries`."""
     if not retries:
@@ -107,10 +117,14 @@ def _redo(store: Tessera, task_id: str, current: Round, comment: str, name: str)
             f'{task_id} has not finished. To steer its agent: tessera tell {task_id} "MESSAGE"'
         )
     store.note(comment, current.task.task_id, worker=name, kind="message")
-    result = store.requeue_tasks([current.task.task_id])  # keeps its dependencies, subtasks and locks
+    return _requeued(store, current.task.task_id)
+
+
+def _requeued(store: Tessera, task_id: str) -> str:
+    result = store.requeue_tasks([task_id])  # keeps its dependencies, subtasks and locks
     if not result.requeued:
-        raise InvalidState(result.passed_over[current.task.task_id])
-    return result.requeued[current.task.task_id]
+        raise InvalidState(result.passed_over[task_id])
+    return result.requeued[task_id]
 
 
 def checked(text: str) -> str:

@@ -22,6 +22,7 @@ from msgspec import Struct, structs
 from tessera import models
 from tessera.changes.names import TEAM_QUEUES
 from tessera.changes.problems import Kind, description_in, idle_since, kind_of
+from tessera.changes.state import Need, need_of
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
 from tessera.core.grouping import group_by
@@ -131,9 +132,9 @@ def read(
     doubts = store.doubt_groups()
     problems = [
         *islice(_expiring_keys(store), limit),
-        *islice((_question(each) for each in questions if kind_of(each) is None), limit),
-        *islice((_idle(each, now_us) for each in questions if kind_of(each) is Kind.IDLE), limit),
-        *islice(_blocked(questions), limit),
+        *islice(map(_question, _needing(questions, Need.ANSWER, Need.REVIEW)), limit),
+        *islice((_idle(each, now_us) for each in _needing(questions, Need.INSPECT)), limit),
+        *islice(_blocked(_needing(questions, Need.UNBLOCK)), limit),
         *_failures(failures[:limit], dead_tasks),
         *(advice("unread", each.summary, each.command, count=len(each.tasks)) for each in team.unread),
         *islice(_agent_problems(agents, reasons), limit),
@@ -219,8 +220,12 @@ def _expiring_keys(store: Tessera) -> Iterator[Finding]:
         yield Finding("key", key.summary, "tessera keys expiring", subject=key.key_id)
 
 
+def _needing(questions: Iterable[models.Question], *needs: Need) -> Iterator[models.Question]:
+    return (question for question in questions if need_of(question) in needs)
+
+
 def _question(question: models.Question) -> Finding:
-    type = "review" if question.purpose == "review" else "question"
+    type = "review" if need_of(question) is Need.REVIEW else "question"
     return _question_finding(
         question, type, short(question.question), answer_command(question), question_id=question.question_id
     )
@@ -246,7 +251,7 @@ def _blocked(questions: Iterable[models.Question]) -> Iterator[Finding]:
     """Group by queue and cause the questions that report a blocked task, such as a failed setup command."""
     groups: dict[tuple[str, Kind], list[models.Question]] = {}
     for question in questions:
-        if (kind := kind_of(question)) and kind is not Kind.IDLE:
+        if kind := kind_of(question):
             groups.setdefault((question.queue, kind), []).append(question)
     for (_, kind), (first, *others) in groups.items():
         first_line, message = description_in(first.question)

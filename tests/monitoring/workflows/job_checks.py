@@ -6,7 +6,7 @@ from typing import Any
 
 from tessera.access.grants import OWNER, Caller
 from tessera.core.task_addresses import origin_of
-from tessera.monitoring.workflows.jobs import AskJob, JobPage, job_page
+from tessera.monitoring.workflows.job_page import AskJob, JobPage, job_page
 from tessera.team.lead import new_tasks
 from tests.monitoring.workflows.workflow_queries import read, workflow
 from tests.support.harness import StoreHarness

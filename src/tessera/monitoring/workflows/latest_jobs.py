@@ -7,6 +7,8 @@ lead delegated them itself.
 
 from __future__ import annotations
 
+from collections.abc import Container, Iterator
+from itertools import islice
 from typing import Final
 
 from tessera.access.grants import Caller
@@ -23,6 +25,7 @@ from tessera.storage.port import Transaction
 
 JOBS_MAX: Final = 5
 SEARCHED_MAX: Final = 1_000  # delegated tasks in which the latest jobs are sought
+SKIPPED_MAX: Final = 100  # jobs that are read, only to find that they belong to another page
 
 
 def team_jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListTeamJobs) -> TeamJobs:
@@ -33,7 +36,7 @@ def team_jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListTe
     if request.task_id:
         flows = [workflow(tx, runtime, caller, TaskRef(request.task_id))]
     else:
-        flows = _latest(tx, runtime, caller)
+        flows = [flow for _, flow in islice(latest(tx, runtime, caller), JOBS_MAX) if flow]
     if not any(flow.is_job for flow in flows):
         return TeamJobs([])
     from tessera.monitoring.workflows.jobs import Job  # imported lazily, because most stores have no jobs
@@ -42,13 +45,39 @@ def team_jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListTe
     return TeamJobs([job.view(request.limit, focus=bool(request.task_id)) for job in jobs])
 
 
-def _latest(tx: Transaction, runtime: Runtime, caller: Caller) -> list[Workflow]:
+def latest(
+    tx: Transaction,
+    runtime: Runtime,
+    caller: Caller,
+    before: int | None = None,
+    searches: int = 1,
+    omitted: Container[str | None] = (),
+) -> Iterator[tuple[int, Workflow | None]]:
+    """Yield the jobs, newest first, each with the serial of the newest task that its lead has delegated.
+
+    To continue after a job, pass its serial as `before`. If the `searches` end before the tasks do, the last
+    item has the serial from which to continue, and no job. Jobs with an origin in `omitted` are left out.
+    """
     filters = dict(queues=tasks.queue_filter(tx, caller, None), kind=None, effect=None)
     filters["states"] = json_text(list(range(len(STATES))))
-    flows: list[Workflow] = []
     seen_origins: set[str | None] = {None}
-    for row in label_index.candidates(tx, [f"{DEPTH}=1"], filters, None, SEARCHED_MAX, oldest_first=False):
-        if len(flows) < JOBS_MAX and (origin := value_of(row.labels, ORIGIN)) not in seen_origins:
-            flows.append(workflow(tx, runtime, caller, TaskRef(row.task_id)))
-            seen_origins.update([origin], (member.origin for member in flows[-1].members))
-    return flows
+    start = before
+    skipped = 0
+    for _ in range(searches):
+        rows = label_index.candidates(tx, [f"{DEPTH}=1"], filters, before, SEARCHED_MAX, oldest_first=False)
+        for row in rows:
+            before = row.serial
+            if (origin := value_of(row.labels, ORIGIN)) in seen_origins or origin in omitted:
+                continue
+            flow = workflow(tx, runtime, caller, TaskRef(row.task_id))
+            seen_origins.update([origin], (member.origin for member in flow.members))
+            newest = max((member.serial for member in flow.members if member.is_from_lead), default=0)
+            is_omitted = any(member.origin in omitted for member in flow.members)
+            if flow.is_job and not is_omitted and (start is None or newest < start):
+                yield row.serial, flow
+            elif (skipped := skipped + 1) >= SKIPPED_MAX:
+                yield row.serial, None
+                return
+        if len(rows) < SEARCHED_MAX:
+            return
+    yield before or 0, None

@@ -24,7 +24,8 @@ from tessera.changes.names import original_id
 from tessera.core.canonical_json import json_text
 from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, READY, STATES, WAITING
-from tessera.core.task_addresses import ORIGIN, origin_of
+from tessera.core.task_addresses import DEPTH, ORIGIN, origin_of
+from tessera.core.text.label_text import value_of
 from tessera.monitoring.workflows.rows import MemberRow
 from tessera.queue.lineage.rows import Link
 from tessera.queue.models import TaskRef
@@ -69,6 +70,7 @@ class Member(Struct, eq=False):
     waits_for: str = ""  # why a task that is stored as ready is shown as waiting
     queue: int = 0
     origin: str | None = None  # set if an agent has delegated it
+    is_from_lead: bool = False  # that agent was not itself working on a delegated task
 
     @property
     def ancestors(self) -> list[Member]:
@@ -201,6 +203,7 @@ def _merge_requeues(tx: Transaction, rows: Sequence[MemberRow]) -> dict[int, Mem
             waits_for=waiting.get(row.serial, "").partition(":")[0],
             queue=row.queue,
             origin=row.origin,
+            is_from_lead=bool(row.origin) and value_of(row.labels, DEPTH) == "1",
         )
         for row in rows
     }

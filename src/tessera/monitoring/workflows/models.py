@@ -57,6 +57,9 @@ class TeamTask(Answer, frozen=True):
     """The result of the check that the attempt has passed."""
     size: str = ""
     """The attempt's numbers of files and lines, in words."""
+    need: str = ""
+    """What it needs from the user: `answer`, `review`, `unblock`, `inspect` (its agent is idle) or `retry`.
+    Empty if it needs nothing."""
 
 
 class TeamJob(Answer, frozen=True):
@@ -80,6 +83,8 @@ class TeamJob(Answer, frozen=True):
     """True if tasks are missing from all figures, because they are too many or the key cannot read them."""
     tasks: list[TeamTask]
     """The listed tasks, each followed by those below it."""
+    needs: dict[str, int] = {}
+    """The number of tasks with each `need`, most pressing first."""
 
 
 class TeamJobs(Answer, frozen=True):

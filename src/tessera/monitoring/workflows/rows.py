@@ -90,11 +90,11 @@ class CandidateRow(Row, frozen=True):
 
 
 class SaidResultRow(Row, frozen=True):
-    """A result for a job's conversation. `output` is None if it is too long."""
+    """A result for a job's conversation. `output` may be cut off."""
 
     serial: int
     submitted_at: int
     worker: str
     ok: int
-    output: bytes | None
+    output: str
     error: str | None

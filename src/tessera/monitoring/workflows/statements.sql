@@ -81,8 +81,29 @@ where t.attempts > 0;
 
 -- name: newest_results
 -- row: SaidResultRow
--- List the latest results of the tasks in `serials` (a JSON array), without the outputs that are longer than `chars`.
-select r.serial, r.submitted_at, r.worker, r.ok,
-  case when length(r.output) <= :chars then cast(r.output as blob) end as output, r.error
+-- List the latest results of the tasks in `serials` (a JSON array), with the first `chars` of each output.
+select r.serial, r.submitted_at, r.worker, r.ok, substr(r.output, 1, :chars::integer) as output, r.error
 from (select result from results where serial in integers(:serials) order by result desc limit :limit) x
   cross join results r on r.result = x.result;
+
+-- name: tasks_that_may_need_user
+-- row: Scalar
+-- List the serials of tasks that may need the user. Each of three sources gives up to `limit`: the tasks with an open question,
+-- the unresolved dead ones, and the unfinished tasks of the queues `landings`. Only those in the queues `teams`, or with one of
+-- the `labels`, are listed. All lists are JSON arrays.
+select serial as value from (
+  select q.serial from json_each(:queues) u cross join questions q on q.queue = u.value::bigint cross join tasks t on t.serial = q.serial
+  where q.answered_at is null and q.is_withdrawn = 0 and t.state < 3 and (q.queue in integers(:teams)
+    or exists (select 1 from task_labels x where x.serial = q.serial and x.label in texts(:labels)))
+  order by q.question limit :limit) asking
+union select serial from (
+  select t.serial from (
+    select d.serial from lanes a cross join tasks d on d.lane = a.lane and d.state = 4 where a.queue in integers(:teams)
+    union select x.serial from lanes a cross join json_each(:labels) w
+      cross join task_labels x on x.label = w.value and x.lane = a.lane and x.state = 4 where a.queue in integers(:queues)
+  ) f cross join tasks t on t.serial = f.serial
+  where t.cancel_reason is null and not exists (select 1 from tasks r where r.requeued_from = t.serial and r.state <> 5)
+  order by t.serial limit :limit) dead
+union select serial from (
+  select t.serial from lanes a cross join tasks t on t.lane = a.lane and t.state in (0, 1) where a.queue in integers(:landings)
+  order by t.serial limit :limit) landing;

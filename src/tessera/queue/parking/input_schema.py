@@ -13,6 +13,7 @@ Why: docs/decisions/json.md#input-schemas-have-bounded-cost
 
 from __future__ import annotations
 
+import unicodedata
 from typing import Any, Final
 
 import msgspec
@@ -67,6 +68,32 @@ def validate_input(document: str, schema: str, where: str = "input") -> None:
         raise InvalidRequest(f"{where}: nested too deeply to validate") from cause
     if error is not None:
         raise InvalidRequest(f"{where}{_explained(error, msgspec.json.decode(schema))}"[:DETAIL_CHARS_MAX])
+
+
+def validate_answer(document: str, schema: str | None, where: str) -> None:
+    """Validate the answer to a question, which may have no schema.
+
+    Blank text is refused, because it would resume a task, and perhaps pay an agent, without telling it
+    anything. A schema can still offer it as a choice or a default.
+    """
+    if document.startswith('"') and is_blank(text := msgspec.json.decode(document)):
+        offers = msgspec.json.decode(schema or "{}")
+        if not isinstance(offers, dict) or text not in _offered(offers):
+            raise InvalidRequest(f"{where}: must not be blank; write an answer, or cancel the task")
+    if schema is not None:
+        validate_input(document, schema, where)
+
+
+def is_blank(text: str) -> bool:
+    """Return True if text has only spaces and invisible characters."""
+    return all(each.isspace() or unicodedata.category(each) in ("Cc", "Cf") for each in text)
+
+
+def _offered(schema: dict[str, Any]) -> list[Any]:
+    """Return the values that a schema or one of its alternatives names."""
+    branches = (each for key in ("anyOf", "oneOf") for each in schema.get(key, ()) if isinstance(each, dict))
+    named = [schema.get("const"), schema.get("default"), *schema.get("enum", ())]
+    return named + [value for branch in branches for value in _offered(branch)]
 
 
 def _explained(error: Any, schema: Any) -> str:

@@ -48,6 +48,7 @@ from tessera.server.pages.monitoring.queues import Overview, QueuePage, QueuesPa
 from tessera.server.pages.monitoring.workers import WorkersPage
 from tessera.server.pages.page_request import PageActions, PageRequest, redirect, render
 from tessera.server.pages.questions.inbox import Work
+from tessera.server.pages.questions.mail import MailActions
 from tessera.server.pages.questions.reviews import ReviewPage
 from tessera.server.pages.rendering import static, static_names
 from tessera.server.pages.sessions import Cookies, form_token, split_prefix
@@ -56,6 +57,7 @@ from tessera.server.pages.store_settings import LimitPages, RetentionPage, Sched
 from tessera.server.pages.stored_data import StorePages
 from tessera.server.pages.task_pages.adding import AddTask
 from tessera.server.pages.task_pages.bulk_changes import Changes
+from tessera.server.pages.task_pages.job_list import JobList
 from tessera.server.pages.task_pages.task_page import StepPages, TaskPage
 from tessera.server.pages.task_pages.tasks import Tasks
 from tessera.server.pages.task_pages.team_board import TeamPages
@@ -129,6 +131,7 @@ class Pages:
         docs = Docs(actions)
         shared = actions, self._attention, Changes(actions), Palette()
         work = Work(*shared)
+        mail = MailActions(*shared)
         admin = Admin(*shared)
         overview = Overview(*shared)
         doubts = Doubts(*shared)
@@ -159,6 +162,9 @@ class Pages:
             PageRoute("/work/questions/{question_id}", get=work.question, post=work.answer),
             PageRoute("/work/reviews/{question_id}", get=review.show, post=review.submit),
             PageRoute("/work/tasks/{task_id}", get=work.task, post=work.resume),
+            PageRoute("/work/mail/{filename}/reply", post=mail.reply),
+            PageRoute("/work/mail/{filename}/read", post=mail.mark_read),
+            PageRoute("/admin/jobs", get=JobList(*shared).show),
             PageRoute("/admin/tasks/{task_id}", get=TaskPage(*shared).show),
             PageRoute("/admin/tasks/{task_id}/workflow", get=workflow.show, post=workflow.retry),
             PageRoute("/admin/tasks/{task_id}/steps", get=StepPages(*shared).steps),

@@ -90,6 +90,11 @@ class Attention(attention.Report, frozen=True):
         return any(totals_by_state(self.health.queues).values()) or any(self.dismissed.values())
 
     @property
+    def has_jobs(self) -> bool:
+        """True if there are agents that may have delegated tasks."""
+        return bool(self.teams or self.agents.known)
+
+    @property
     def question_count(self) -> int:
         """The number of open questions."""
         return len(self.questions.tasks) + len(self.open_questions)
@@ -130,15 +135,16 @@ class AttentionCache:
         The template gets two variables in addition to `context`. `attention` is the summary for the
         navigation bar. `now` is the current time, unless `context` already sets it.
         """
-        summary = await self.summary(request)
-        if self._read_mail and local_user.may_be_owner(request):
-            mail = await self._actions.engine.compute(
-                partial(local_user.unread_mail, request, self._read_mail)
-            )
-            summary = replace(summary, mail=mail)
+        summary = replace(await self.summary(request), mail=await self.unread_mail(request))
         context.setdefault("now", rfc3339(self._actions.runtime.now_us()))
         rendering = partial(render, request, template, status, attention=summary, **context)
         return await self._actions.engine.compute(rendering)
+
+    async def unread_mail(self, request: PageRequest) -> Sequence[Any]:
+        """Return the mail of the user who runs the service, or nothing if the request is another user's."""
+        if not (self._read_mail and local_user.may_be_owner(request)):
+            return ()
+        return await self._actions.engine.compute(partial(local_user.unread_mail, request, self._read_mail))
 
     async def summary(self, request: PageRequest, *, refresh: bool = False) -> Attention:
         """Return what needs attention in the signed-in user's queues. `refresh` bypasses the cache."""

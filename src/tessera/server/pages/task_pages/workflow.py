@@ -19,7 +19,8 @@ from tessera.core.errors import InvalidRequest, InvalidState, NotFound
 from tessera.core.limits import SECOND_US, TASKS_PER_CHANGE_MAX
 from tessera.monitoring.workflows.details import AskDetails, Details, details
 from tessera.monitoring.workflows.folding import Node, fold
-from tessera.monitoring.workflows.jobs import STAGES, AskJob, JobPage, job_page
+from tessera.monitoring.workflows.job_page import AskJob, JobPage, job_page
+from tessera.monitoring.workflows.jobs import STAGES
 from tessera.monitoring.workflows.members import URGENCY, Member, Workflow, by_urgency, counts, workflow
 from tessera.queue.models import TaskRef
 from tessera.server.http.responses import Response
