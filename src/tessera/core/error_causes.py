@@ -98,6 +98,18 @@ _CODE: Final = re.compile(
     re.IGNORECASE,
 )
 _DIAGNOSTIC: Final = re.compile(r"(?i:error)[ :\[]{1,2}([A-Z]{1,5}-?\d{3,5})\b")  # TS2345, E0308
+# The error numbers of databases and operating systems. A count, as in "error: 3 rows failed", is not one.
+_ERROR_NUMBER: Final = re.compile(
+    r"""(?:error|err|errnum|\bmsg)(?:\ (?:no\.?|number))?[\ :=\#(\[]{1,3}+(-?\d{1,10}+)
+            (?=\.?$|[)\]]|[:,;]\ |\ \(|\ -\ |\ at\ line)            # ERROR 1045 (28000), os error 2)
+        | \berror\ (\d{4,5}+)\ (?-i:[A-Z])                          # ERROR 1045 Access denied
+        | (?:^|error:?\ ?)\((\d{4,5}+),\ b?['"]                     # OperationalError: (1045, "...")
+        | code['":=\ ]{1,4}+(-?\d{6,10}+)(?![\w%]|[.,]\d)
+        | (?:error|code|status|hresult)['":=\ (]{1,4}+(0x[0-9a-f]{1,8}+)\b
+        | (?:sqlstate|pgcode)['":=\ (\[]{1,4}+(\d[0-9a-z]{4}|[a-z]{1,2}\d{3,4})\b
+        | \b(?-i:((?:ORA|PLS|TNS|DPI|DPY)-\d{4,5}+))\b""",
+    re.IGNORECASE | re.VERBOSE,
+)
 _NAME: Final = re.compile(r"(?:KeyError:|No module named|has no attribute|\bname) '([^']*+)'")
 
 
@@ -307,7 +319,7 @@ def _indentation(line: str) -> int:
 def signature(line: str) -> str:
     """Replace a line's ids, numbers, URLs, paths, times and durations with placeholders.
 
-    The following are kept even if they contain digits: status codes, exit codes, test names, and the names of
+    The following are kept even if they contain digits: status, exit and error codes, test names, and the names of
     missing keys or modules.
     """
     kept = codes(line)
@@ -323,9 +335,12 @@ def signature(line: str) -> str:
 
 
 def codes(line: str) -> list[str]:
-    """Return the HTTP statuses, exit codes and diagnostic codes in a line."""
+    """Return the HTTP statuses, exit codes, diagnostic codes and error numbers in a line."""
     statuses = [code for groups in _STATUS.findall(line) for code in groups if code in _STATUSES]
-    return statuses + _CODE.findall(line) + _DIAGNOSTIC.findall(line)
+    found = statuses + _CODE.findall(line) + _DIAGNOSTIC.findall(line)
+    return found + [
+        code for groups in _ERROR_NUMBER.findall(line) for code in groups if code and code not in found
+    ]
 
 
 def _with_placeholders(text: str) -> str:

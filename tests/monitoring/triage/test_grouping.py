@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from tessera.core.error_causes import (
     ERROR_SHOWN_CHARS_MAX,
     cause_of,
+    codes,
     error_excerpt,
     error_summary,
     truncate_error,
@@ -74,6 +75,10 @@ def test_the_summary_names_the_failure(name: str, summary: str) -> None:
         ("no such file: '{}.csv'", string.ascii_lowercase, 6),
         ("timed out after 0.0{} seconds", string.digits, 17),
         ("row {} failed after 500 ms", string.digits, 3),
+        ("error: 1{} rows were rejected", string.digits, 3),
+        ("ERROR 2026-01-08 12:00:0{}: no disk", string.digits, 1),
+        ("error 1{} of 2000", string.digits, 3),
+        ("PROJ-1{}: cannot be closed", string.digits, 3),
     ],
 )  # fmt: skip
 def test_random_ids_do_not_split_a_group(template: str, alphabet: str, length: int) -> None:
@@ -92,6 +97,17 @@ def test_random_ids_do_not_split_a_group(template: str, alphabet: str, length: i
         ("request failed ({})", "401", "403"),
         ("the command ended with exit code {} and wrote nothing", "1", "137"),
         ("a.ts(3,1): error {}: see above", "TS2345", "TS2304"),
+        ("ERROR {}", "1045", "1213"),
+        ("ERROR {} (HY000): the query failed", "1045", "1213"),
+        ("ERROR {} The query failed", "1045", "1213"),
+        ("Error {}: the query failed", "1045", "1213"),
+        ("OperationalError: ({}, 'the query failed')", "1045", "1213"),
+        ("Msg {}, Level 16", "1205", "2627"),
+        ("cannot open it (os error {})", "2", "13"),
+        ("ORA-{}: see the manual", "00942", "01017"),
+        ("SQLSTATE[{}]: the query failed", "23505", "40001"),
+        ("failed with HRESULT {}", "0x80070005", "0x80070002"),
+        ("error code {}", "100001", "100002"),
         ("KeyError: '{}'", "a", "A"),
         ("{}: bad input", "Base64DecodeError", "Utf16ToUtf8DecodeError"),
         ("cannot call {}", "getUserById", "getOrderById"),
@@ -130,11 +146,12 @@ def test_simple_errors_keep_the_ids_of_earlier_releases() -> None:
     """Cause ids are stable across releases, because scripts and open alerts refer to them."""
     errors = [None, "timeout after 7 s", "open /srv/a/b.txt: no such file", "KeyError: 'a'"]
     assert list(map(cause_of, errors)) == ["7c2a555a6133", "98c4b3a7e620", "bb4d549c1e9d", "6849036a9157"]
+    assert codes("Error 500: exit code 2") == ["500", "2"]  # a repeated code would change the id
 
 
 @pytest.mark.costly
 @pytest.mark.parametrize(
-    "unit", ["a", "1", "a.", "a/", "-", "aB", "_ ", "1.", "'/", "] ", "1h", "\x1b]", "timed "]
+    "unit", ["a", "1", "a.", "a/", "-", "aB", "_ ", "1.", "'/", "] ", "1h", "\x1b]", "timed ", "err 1"]
 )
 def test_long_repetitions_do_not_cause_backtracking(unit: str) -> None:
     """Repetitive input is processed quickly. A quadratic pattern would need about a minute per case."""
