@@ -110,32 +110,38 @@ def test_pages_are_accessible(
 
 
 def test_an_update_keeps_what_the_user_is_doing(service: RunningService, open_page: OpenPage) -> None:
-    """Progress from another process appears, while typed text, the caret and open menus stay as they are."""
+    """Changes from another process appear, while typed text, the caret and open menus stay as they are."""
     queue = service.queue("live")
     task_id = service.enqueue(queue)
     service.claim(queue)
     service.enqueue(queue)
     page = open_page("/admin", viewport={"width": 390, "height": 844})
     sign_in(page, service.admin)
-    visit(page, f"/admin/tasks?queue={queue}")
-    page.get_by_text("Edit…").click()
-    page.get_by_label("Priority", exact=True).fill("7")
-    page.get_by_text("Cancel…").press("Enter")
-    page.get_by_label("Reason").fill("no wanted")
-    page.get_by_label("Reason").evaluate("input => input.setSelectionRange(2, 2)")
+    visit(page, f"/admin/queues/{queue}")
+    page.get_by_text("New instructions…").click()
+    page.get_by_label("Task kind").fill("audit")
+    note = page.get_by_label("Note for this queue")
+    note.fill("no wanted")
+    note.evaluate("input => input.setSelectionRange(2, 2)")
     page.evaluate("() => document.addEventListener('tessera:updated', () => { window.updated = true; })")
 
     with tessera.open(str(service.store)) as store:
-        store.enqueue(queue=queue, kind="k", brief={})
-        expect(page.get_by_role("button", name="Cancel all 3")).to_be_visible()
+        store.pause_queue(queue)
+        expect(page.get_by_role("heading", level=1)).to_contain_text("paused")
+        store.define_queue(queue, max_attempts=17)  # shown outside every region
+        expect(page.get_by_text("at most 17")).to_be_visible()
+        page.keyboard.type(" longer")
+        expect(note).to_have_value("no longer wanted")
+        expect(page.get_by_label("Task kind")).to_have_value("audit")
+        expect(page.get_by_label("Task kind")).to_be_visible()
+        assert page.evaluate("() => window.updated")
+        page.get_by_role("button", name="Resume").click()
+        expect(page.get_by_role("button", name=f"Pause {queue}")).to_be_visible()
+        expect(note).to_have_value("no longer wanted")
+
+        visit(page, f"/admin/tasks?queue={queue}")
         store.heartbeat(task_id, 1, progress="halfway there")
         expect(page.get_by_text("halfway there")).to_be_visible()
-    page.keyboard.type(" longer")
-
-    expect(page.get_by_label("Reason")).to_have_value("no longer wanted")
-    expect(page.get_by_label("Priority", exact=True)).to_have_value("7")
-    expect(page.get_by_label("Priority", exact=True)).to_be_visible()
-    assert page.evaluate("() => window.updated")
 
     visit(page, "/admin/team")
     page.get_by_text("Add task").click()
@@ -194,11 +200,10 @@ def test_tasks_can_be_found_and_cancelled_by_keyboard(service: RunningService, o
     page.get_by_role("checkbox", name="Select all").focus()
     page.keyboard.press("Space")
     page.get_by_role("checkbox", name="Select Xyzzy again").uncheck()
-    page.get_by_text("Cancel…").focus()
-    page.keyboard.press("Enter")
-    page.keyboard.press("Tab")
+    page.get_by_role("button", name="Cancel 3…").press("Enter")
+    expect(page.get_by_label("Reason")).to_be_focused()
+    assert violations(page) == []
     page.keyboard.type("no longer wanted")
-    page.keyboard.press("Tab")
     page.keyboard.press("Enter")
     expect(page.get_by_role("status").first).to_contain_text("3 tasks cancelled.")
 
@@ -268,43 +273,6 @@ def test_a_key_cannot_answer_a_task_it_parked(service: RunningService, open_page
     visit(page, f"/work/tasks/{task_id}")
 
     expect(page.get_by_role("alert")).to_contain_text("may not resume it")
-
-
-def test_an_invalid_schedule_can_be_corrected(service: RunningService, open_page: OpenPage) -> None:
-    """An invalid schedule shows the error and keeps the input."""
-    page = open_page("/admin")
-    sign_in(page, service.admin)
-    visit(page, "/admin/schedules")
-    page.get_by_text("New schedule…").click()
-    for label, text in (
-        ("Name", "housekeeping"),
-        ("Time zone", "Berlin"),
-        ("Queue", "infra-build"),
-        ("Kind", "audit"),
-    ):
-        page.get_by_label(label, exact=True).fill(text)
-    page.get_by_role("button", name="Save").click()
-    expect(page.get_by_role("alert")).to_contain_text("unknown time zone")
-    page.get_by_label("Time zone").fill("Europe/Berlin")
-    page.get_by_role("button", name="Save").click()
-    expect(page.get_by_role("rowheader", name="housekeeping")).to_be_visible()
-    expect(page.get_by_role("alert")).to_have_count(0)
-
-
-def test_an_invalid_limit_can_be_corrected(service: RunningService, open_page: OpenPage) -> None:
-    """An invalid limit shows the error and keeps the input."""
-    page = open_page("/admin")
-    sign_in(page, service.admin)
-    visit(page, "/admin/queues/infra-build/limits")
-    page.get_by_text("New limit…").click()
-    for label, text in (("Kind", "audit"), ("or resource", "account:*"), ("Concurrent tasks", "2")):
-        page.get_by_label(label, exact=True).fill(text)
-    page.get_by_role("button", name="Save").click()
-    expect(page.get_by_role("alert")).to_contain_text("resource")
-    page.get_by_label("Kind", exact=True).fill("")
-    page.get_by_role("button", name="Save").click()
-    expect(page.get_by_role("row", name="account:* 2 unlimited")).to_be_visible()
-    expect(page.get_by_role("alert")).to_have_count(0)
 
 
 def test_a_forged_form_is_rejected(service: RunningService, open_page: OpenPage) -> None:

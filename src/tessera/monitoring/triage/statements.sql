@@ -191,6 +191,13 @@ group by 1, 2, 3, 4, 5;
 select q.name, max(e.seq) as mark from events e left join queues q on q.queue = e.queue
 where e.seq > :after and e.seq <= :until group by q.name;
 
+-- name: timed_pauses_of_queues
+-- row: QueueMark
+-- The end of each pause that applies to a whole queue.
+select q.name, s.paused_until as mark
+from queues q cross join limit_states s on s.queue = q.queue and s.resource = '' and s.kind = ''
+where s.paused_until > :now;
+
 -- name: marks_of_running
 -- row: QueueMark
 -- For each queue with leases, a number that changes when a worker reports progress, a transcript entry or a step.

@@ -18,6 +18,7 @@ from tessera.core.names import EVENT_NUMBER
 from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.states import FAILED
+from tessera.core.timestamps import rfc3339
 from tessera.monitoring.triage.rows import DoneInMinute, RunCost, TaskExtras
 from tessera.monitoring.triage.search import titles
 from tessera.queue.lifecycle import handover
@@ -202,6 +203,16 @@ def recent_throughput(
         succeeded='%"ok":true%',
     )
     return RecentThroughput(done, last, since, tx.now)
+
+
+def paused_until(tx: Transaction, runtime: Runtime, caller: Caller, request: None) -> dict[str, str | None]:
+    """Return the caller's paused queues, each with the time at which it resumes by itself, or None."""
+    ends = {row.name: rfc3339(row.mark) for row in tx.all("timed_pauses_of_queues", now=tx.now)}
+    return {
+        queue.name: None if queue.paused else ends[queue.name]
+        for queue in tasks.visible_queues(tx, caller)
+        if queue.paused or queue.name in ends
+    }
 
 
 class Snapshot(Struct, frozen=True):

@@ -76,6 +76,11 @@ def schedules(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNa
     return Schedules(schedules=[_to_model(row) for row in page], next=after)
 
 
+def schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: ScheduleRef) -> Schedule:
+    """Return one schedule, for the web UI."""
+    return _to_model(_get_schedule(tx, caller, request))
+
+
 def run_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: ScheduleRef) -> Enqueued:
     """Enqueue a schedule's task now, in addition to the regular runs. This also works for a paused schedule.
 

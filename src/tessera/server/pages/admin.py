@@ -1,7 +1,6 @@
 """The web UI's page of API keys, and its forms that act on one task or one queue.
 
-Every action runs the same operation as the HTTP API. The query parameter `did` tells the next page which
-confirmation to show. To requeue a task is to retry it as a new task.
+Every action runs the same operation as the HTTP API. To requeue a task is to retry it as a new task.
 """
 
 from __future__ import annotations
@@ -17,7 +16,8 @@ from tessera.core.errors import InvalidState
 from tessera.core.models import ListNames
 from tessera.queue.models import Cancel, QueueRef
 from tessera.server.http.responses import Response
-from tessera.server.pages.page_request import PageRequest, check_query, redirect, with_store
+from tessera.server.pages.monitoring.queues import PAUSED_UNTIL
+from tessera.server.pages.page_request import PageRequest, check_query, done, redirect, with_store
 from tessera.server.pages.rendering import path_of
 from tessera.server.pages.task_pages.retry_choice import RetryHandlers, chosen_start
 
@@ -29,21 +29,16 @@ class Admin(RetryHandlers):
 
     async def note(self, request: PageRequest) -> Response:
         """Add a note for the task's next worker. A coding agent receives it as a message."""
-        text = request.form_value("text").strip() or "?"
         task_id = request.task_id()
-        # For a coding task, the note is sent as a message under the user's name.
-        worker = await with_store(
-            self._actions,
-            request,
-            lambda store, name: name if is_coding_task(store, task_id) else None,
-        )
-        params = models.AddNote(text=text, task_id=task_id, worker=worker, kind="message" if worker else None)
-        await self._actions.write(request, "note", params)
-        return redirect(path_of("admin", "tasks", params.task_id or ""))
+        fields = {"text": request.required_text("text"), "task_id": task_id, "worker": request.user_name}
+        if await with_store(self._actions, request, lambda store, _: is_coding_task(store, task_id)):
+            fields["kind"] = "message"
+        await self._actions.write(request, "note", models.convert(fields, models.AddNote))
+        return done(request, path_of("admin", "tasks", task_id), "Note added.")
 
     async def keys(self, request: PageRequest) -> Response:
         """Show a page of API keys, without their secrets."""
-        check_query(request.fields, "did", "after")
+        check_query(request.fields, "after")
         after = request.fields.get("after") or ""
         params = models.convert({"limit": str(KEYS_SHOWN_MAX), "after": after}, ListNames)
         page: models.Keys = await self._actions.read(request, "keys", params)
@@ -55,15 +50,14 @@ class Admin(RetryHandlers):
             keys=page.keys,
             now=counts.as_of,
             next_page=next_page,
-            back=path_of(after=after).removeprefix("/"),
-            did=request.fields.get("did"),
         )
 
     async def cancel(self, request: PageRequest) -> Response:
         """Cancel a task and its unfinished descendants."""
-        params = Cancel(task_id=request.task_id(), reason=request.form_value("reason").replace("\r\n", "\n"))
+        params = Cancel(task_id=request.task_id(), reason=request.required_text("reason"))
         await self._actions.write(request, "cancel", params)
-        return redirect(path_of("admin", "tasks", params.task_id, did="cancelled"))
+        page = path_of("admin", "tasks", params.task_id)
+        return done(request, page, "Cancelled the task and its unfinished subtasks.")
 
     async def requeue(self, request: PageRequest) -> Response:
         """Requeue a dead or cancelled task.
@@ -90,26 +84,31 @@ class Admin(RetryHandlers):
             new_id = successor.task_id
             warnings = successor.warnings
         self._attention.invalidate(request)
-        return redirect(path_of("admin", "tasks", new_id, did="requeued-partly" if warnings else "requeued"))
+        if warnings:
+            return redirect(path_of("admin", "tasks", new_id, did="requeued-partly"))
+        return done(request, path_of("admin", "tasks", new_id), "The task was retried.")
 
     async def rerun(self, request: PageRequest) -> Response:
         """Run a task again as a new task, from the step that the form names, if any."""
         fields = {"task_id": request.task_id(), "from_step": request.form_value("from_step") or None}
         params = models.decode(strict_json(fields), models.Rerun)
         new: models.Enqueued = await self._actions.write(request, "rerun", params)
-        return redirect(path_of("admin", "tasks", new.task_id, did="rerun"))
+        result = "Running again as this new task. The original task is unchanged."
+        return done(request, path_of("admin", "tasks", new.task_id), result)
 
     async def set_paused(self, request: PageRequest, *, paused: bool) -> Response:
-        """Pause a queue, so that its tasks cannot be claimed, or resume it."""
+        """Pause a queue, so that its tasks cannot be claimed, or end its pauses, including a timed one."""
         queue = models.convert({"name": request.path_params["queue"]}, QueueRef)
         await self._actions.write(request, "pause_queue" if paused else "resume_queue", queue)
+        if not paused and queue.name in await self._actions.read(request, PAUSED_UNTIL, None):
+            await self._actions.write(request, "pause_starts", models.PauseStarts(queue.name, seconds=0))
         self._attention.invalidate(request)
-        return redirect(_return_path(request))
+        return done(request, _return_path(request), f"{'Paused' if paused else 'Resumed'} {queue.name}.")
 
     async def revoke(self, request: PageRequest) -> Response:
         """Revoke an API key."""
         await self._actions.write(request, "revoke_key", models.convert(request.path_params, KeyRef))
-        return redirect(path_of("admin", "keys", did="revoked", after=request.fields.get("after")))
+        return done(request, "/admin/keys", "API key revoked.")
 
 
 def _return_path(request: PageRequest) -> str:

@@ -2,7 +2,7 @@
 
 `PageRequest` holds the parsed request. `PageActions` runs the store's operations with the permissions of the
 signed-in user. A browser's session needs both a cookie and a secret *prefix* in the URL path (see
-`sessions.py`).
+`sessions.py`). `forms.py` describes how a form reports its result or its error.
 """
 
 from __future__ import annotations
@@ -12,10 +12,11 @@ import gzip
 import hashlib
 import re
 from collections.abc import Callable, Mapping
+from functools import wraps
 from http import HTTPStatus
 from types import SimpleNamespace
 from typing import Any, Final, TypeVar, cast
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, quote, urlencode
 
 from tessera import models
 from tessera.access.api_keys import digest
@@ -26,12 +27,13 @@ from tessera.api.operations import OPERATIONS
 from tessera.api.tessera import Door, Tessera
 from tessera.changes.git_history.reader import Reader
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, UnsupportedMedia
-from tessera.core.limits import BODY_SECONDS_MAX
+from tessera.core.limits import BODY_SECONDS_MAX, WORKER_CHARS_MAX
 from tessera.core.runtime import Runtime
 from tessera.server.authentication import KeyCache
 from tessera.server.http.request import Pairs, Request
 from tessera.server.http.request_bodies import BodyReader
 from tessera.server.http.responses import NO_STORE, NOSNIFF, Response
+from tessera.server.pages import forms
 from tessera.server.pages.rendering import page
 from tessera.server.pages.sessions import Cookies, Session, Sessions, form_token, split_prefix, tokens_equal
 from tessera.storage.operations_async import run_steps_async
@@ -58,6 +60,8 @@ POLICY_LIVE: Final = (  # for pages that refresh themselves
 )
 FORM: Final = b"application/x-www-form-urlencoded"
 FORM_FIELDS_MAX: Final = 2_000
+RESULT_CHARS_MAX: Final = 200
+_VIEW_FIELDS: Final = ("after", "within", "sort")
 _KEY = re.compile(r"tessera_[A-Za-z0-9_-]{16,}")
 T = TypeVar("T")
 
@@ -71,11 +75,15 @@ class PageRequest:
         "cookies",
         "fields",
         "form",
+        "form_origin",
+        "has_public_board",
         "http",
         "lacks_prefix",
         "path",
         "path_params",
         "prefix",
+        "refusal",
+        "result",
         "secret",
         "session",
         "version",
@@ -89,10 +97,14 @@ class PageRequest:
         self.area = area  # the section of the web UI, such as `/admin`
         self.prefix, self.path = split_prefix(http.path)
         self.lacks_prefix = False  # the cookie is valid, but the path does not have the session's prefix
+        self.has_public_board = False
         self.path_params = path_params
         self.address = address
         self.fields: dict[str, str] = {}  # the query parameters
         self.form: dict[str, list[str]] = {}
+        self.form_origin: dict[str, list[str]] = {}  # the fields that `forms.py` has added to the form
+        self.refusal: forms.Refusal | None = None  # why a form was not accepted, for the page to show
+        self.result = ""  # what the form that led to this page has done
         self.secret: str | None = None  # the value of the session's cookie
         self.session: Session | None = None
         self.version = ""  # the live update version, taken before the page reads the store
@@ -106,6 +118,23 @@ class PageRequest:
         """Return the text of a multi-line field, stripped and with plain line breaks."""
         return self.form_value(name).replace("\r\n", "\n").strip()
 
+    def required_text(self, name: str) -> str:
+        """Return the text of a field, as `form_text` does. Raise `InvalidRequest` if it is blank."""
+        if text := self.form_text(name):
+            return text
+        raise InvalidRequest(f"{name}: must not be blank")
+
+    def page_address(self) -> str:
+        """Return the path and query of the requested page, or of the page that has the submitted form."""
+        if self.http.method == "POST":
+            return self.form_origin.get(forms.PAGE, [""])[0]
+        return f"{self.path}?{urlencode(self.fields, quote_via=quote)}".removesuffix("?")
+
+    def refuse(self, message: str) -> None:
+        """Make the page that is rendered next show an error in the submitted form, with what was typed."""
+        query = {name: [value] for name, value in self.fields.items() if name not in forms.OWN_FIELDS}
+        self.refusal = forms.Refusal(message, self.form | self.form_origin or query)
+
     def task_id(self) -> str:
         """Return the task id in the URL path. Raise `NotFound` if it is longer than any valid task id."""
         task_id = self.path_params["task_id"]
@@ -118,6 +147,12 @@ class PageRequest:
         """The signed-in caller."""
         assert self.session is not None
         return self.session.caller
+
+    @property
+    def user_name(self) -> str:
+        """The name under which the user writes notes and messages."""
+        name = (self.session.key_name if self.session else None) or "a user of the web UI"
+        return name[:WORKER_CHARS_MAX]
 
 
 class PageActions:
@@ -146,6 +181,22 @@ class PageActions:
         """Run a write operation as the signed-in caller."""
         return await self.engine.submit(self._operations[verb], request.caller, params)
 
+    async def save(self, request: PageRequest, verb: str, params: T, as_new: Callable[..., T]) -> Any:
+        """Run an operation that creates or replaces something. Only a form with the field `edit` replaces.
+
+        For any other form, `as_new` is called like the operation, in the same transaction. It returns
+        parameters that replace nothing, or raises an error.
+        """
+        if request.form_value("edit"):
+            return await self.write(request, verb, params)
+        row = OPERATIONS[verb]
+
+        @wraps(row.function)  # engines choose their locks by the operation's name
+        def create_only(tx: Transaction, runtime: Runtime, caller: Caller, wanted: T) -> Any:
+            return row.function(tx, runtime, caller, as_new(tx, runtime, caller, wanted))
+
+        return await self.engine.submit(Guarded(create_only, authorize=row.authorize), request.caller, params)
+
     async def load_session(self, request: PageRequest) -> None:
         """Load the session named by the request's cookie and path prefix, if any."""
         sessions = await self.sessions.find(request.cookies.from_any_node("session"))
@@ -154,6 +205,7 @@ class PageActions:
         if request.session is not None:
             request.secret = request.session.secret
             request.http.caller = request.session.caller
+            request.result = request.cookies.verified("result", request.secret, request.prefix + request.path)
 
     async def read_form(self, request: PageRequest) -> None:
         """Read a POST's form. Raise `Forbidden` if the browser marks the request as cross-site."""
@@ -172,7 +224,8 @@ class PageActions:
         except ValueError as error:
             raise InvalidRequest("the form data is malformed") from error
         for name, value in pairs:
-            request.form.setdefault(name, []).append(value)
+            fields = request.form_origin if name in forms.OWN_FIELDS else request.form
+            fields.setdefault(name, []).append(value)
 
     def check_form(self, request: PageRequest, *tokens: str) -> None:
         """Reject a form that has none of the CSRF `tokens`, or that would leak the user's API key.
@@ -204,9 +257,8 @@ async def with_store(actions: PageActions, request: PageRequest, action: Callabl
             run(request, verb, models.decode(ask, row.request)), loop
         ).result()
 
-    name = (request.session.key_name if request.session else None) or "a user of the web UI"
     # `Door` is the transport of a `Tessera`. This one has only `call`.
-    return await asyncio.to_thread(action, Tessera(cast(Door, SimpleNamespace(call=call))), name)
+    return await asyncio.to_thread(action, Tessera(cast(Door, SimpleNamespace(call=call))), request.user_name)
 
 
 def _key_name(tx: Transaction, runtime: Runtime, caller: Caller, params: None) -> str | None:
@@ -232,19 +284,26 @@ def render(
     body = page(
         template,
         area=request.area,
-        live_version=request.version if status == HTTPStatus.OK else "",
+        live_version=request.version if status == HTTPStatus.OK and request.http.method != "POST" else "",
         admin=session is not None and session.caller.admin,
         viewer=session is not None and session.caller.is_viewer,
         sees_store=session is not None and "store" in session.caller.scopes,
+        has_public_board=request.has_public_board,
+        # The board names every queue, so a key for some queues is not led to it.
+        links_to_board=request.has_public_board and (session is None or session.caller.queues is None),
         key_id=None if session is None else session.caller.key_id,
         key_name=None if session is None else session.key_name,
         form_token="" if session is None else form_token(session.secret, request.prefix),
         session_prefix="" if session is None else request.prefix,
         **context,
     )
+    address = "" if session is None else request.page_address()
+    body = forms.finish(body.decode(), address, request.result, request.refusal).encode(errors="replace")
     policy = POLICY if session is None and not scripts else POLICY_LIVE
     tag = b'"%s"' % hashlib.sha256(body).hexdigest()[:32].encode()
     headers = [HTML, NO_STORE, policy, *SECURITY_HEADERS, (b"etag", tag), *(extra_headers or [])]
+    if request.result:
+        headers.append(request.cookies.header("result", "", seconds=0))
     if status == HTTPStatus.OK and request.http.headers.single(b"if-none-match") == tag:
         return Response(HTTPStatus.NOT_MODIFIED, headers, b"")
     return Response(status, headers, body)
@@ -274,6 +333,20 @@ def redirect(path: str, extra_headers: Pairs | None = None) -> Response:
     """Return a 303 redirect to another page."""
     headers = [(b"location", path.encode()), NO_STORE, POLICY, *SECURITY_HEADERS]
     return Response(HTTPStatus.SEE_OTHER, [*headers, *(extra_headers or [])])
+
+
+def done(request: PageRequest, path: str, result: str) -> Response:
+    """Redirect to a page that shows `result` once, to tell the user what their form has done.
+
+    If that is the form's own page, it keeps its view, such as the period of its charts.
+    """
+    assert request.secret is not None
+    origin, _, query = request.page_address().partition("?")
+    if origin == path and (view := [pair for pair in parse_qsl(query) if pair[0] in _VIEW_FIELDS]):
+        path += f"?{urlencode(view)}"
+    scope = request.prefix + path.partition("?")[0].partition("#")[0]
+    cookie = request.cookies.signed("result", result[:RESULT_CHARS_MAX], request.secret, scope)
+    return redirect(path, [cookie])
 
 
 def check_query(fields: Mapping[str, str], *known: str) -> None:

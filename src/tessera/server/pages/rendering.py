@@ -13,6 +13,7 @@ import msgspec
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup, escape
 
+from tessera.changes.failures import failure_in
 from tessera.changes.reviews import display
 from tessera.changes.work import work_in
 from tessera.core.error_causes import error_summary, readable_error
@@ -25,6 +26,8 @@ from tessera.core.text.money import NOT_MEASURED, amount_text, measured_text, to
 from tessera.core.text_tasks import DEFAULT_KIND
 from tessera.core.timestamps import UNITS, format_duration, instant_us, rfc3339
 from tessera.server.pages.sparklines import sparkline
+from tessera.server.pages.summaries import failure_summary, inline
+from tessera.server.pages.task_pages.task_edits import present_values
 from tessera.server.pages.time_axis import span
 from tessera.server.pages.user_text import document, markdown, reading, start_page, text
 
@@ -102,6 +105,10 @@ def _environment() -> Environment:
         yes_or_no=yes_or_no,
         readable_title=readable_title,
         readable_error=readable_error,
+        inline=inline,
+        failure=failure_in,
+        failure_summary=failure_summary,
+        present_values=present_values,
     )
     environment.globals.update(
         version=VERSION,

@@ -9,6 +9,7 @@ from __future__ import annotations
 import gzip
 import re
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
@@ -19,6 +20,7 @@ from tessera.access import grants
 from tessera.changes.acceptance import ACCEPT, REFUSE
 from tessera.changes.git_history.reader import reader_near
 from tessera.core.errors import (
+    InvalidRequest,
     MethodNotAllowed,
     NotFound,
     RateLimited,
@@ -34,6 +36,7 @@ from tessera.server.http.request_bodies import BodyReader
 from tessera.server.http.request_parsing import check_no_key_in_query, query_fields
 from tessera.server.http.responses import NOSNIFF, Response, no_content
 from tessera.server.http.routes import matched
+from tessera.server.pages import forms
 from tessera.server.pages.admin import Admin
 from tessera.server.pages.api_docs import Docs
 from tessera.server.pages.live import LiveUpdates
@@ -46,7 +49,7 @@ from tessera.server.pages.monitoring.charts import ChartsPage, CostsPage
 from tessera.server.pages.monitoring.doubts import Doubts
 from tessera.server.pages.monitoring.queues import Overview, QueuePage, QueuesPage
 from tessera.server.pages.monitoring.workers import WorkersPage
-from tessera.server.pages.page_request import PageActions, PageRequest, redirect, render
+from tessera.server.pages.page_request import HTML, PageActions, PageRequest, redirect, render
 from tessera.server.pages.questions.inbox import Work
 from tessera.server.pages.questions.mail import MailActions
 from tessera.server.pages.questions.reviews import ReviewPage
@@ -122,6 +125,7 @@ class Pages:
         team_stalls: StallReader | None = None,
     ) -> None:
         actions = self._actions = PageActions(engine, keys, bodies, runtime, reader_near(settings.store))
+        self._public_status = public_status
         self._has_edge = bool(settings.edge_secret)
         self._sign_in = SignIn(actions, settings.store)
         # Behind a proxy, the connection does not reveal who is asking.
@@ -256,7 +260,10 @@ class Pages:
     ) -> Response:
         """Handle a page request, rendering any error as a page."""
         request = PageRequest(http, route.area, path_params, address, Cookies(http, has_edge=self._has_edge))
+        request.has_public_board = self._public_status
         response = await self._respond(request, route)
+        if response.status == HTTPStatus.SEE_OTHER and forms.SCRIPTED in request.form_origin:
+            response = no_content(response.headers)
         return _with_base_path(http, response, request.prefix)
 
     async def _respond(self, request: PageRequest, route: PageRoute) -> Response:
@@ -267,7 +274,34 @@ class Pages:
         except TesseraError as error:
             if isinstance(error, Unauthorized) and request.session is not None:
                 return await self._sign_in.session_expired(request)
-            return _error_page(request, error)
+            return await self._form_with_error(request, error) or _error_page(request, error)
+
+    async def _form_with_error(self, request: PageRequest, error: TesseraError) -> Response | None:
+        """Show the page of the submitted form again, with the error. Return None if there is no such page."""
+        is_post = request.http.method == "POST"
+        is_filter = not is_post and request.fields and isinstance(error, InvalidRequest | NotFound)
+        if request.session is None or not (request.form_origin or is_filter):
+            return None
+        path, _, query = request.page_address().partition("?")
+        advice = error.extra.get("next")
+        request.refuse(f"{error.detail.removesuffix('.')}. {advice}" if advice else error.detail)
+        route, path_params = self.find(path) or (None, {})
+        if route is None or route.get is None or route.open or isinstance(error, RateLimited | Unavailable):
+            return None
+        request.path_params = path_params
+        request.area = route.area
+        request.version = ""  # the address is not the page's own, so it cannot be refreshed
+        self._attention.invalidate(request)  # the error may come from a change that the user has not seen
+        with suppress(TesseraError):
+            request.fields = query_fields(query.encode()) if is_post else {}
+            page = await route.get(request)
+            if (
+                page.status == HTTPStatus.OK
+                and HTML in page.headers
+                and (is_post or forms.shows_refusal(page.body))
+            ):
+                return Response(error.status, page.headers, page.body, error.code)
+        return None
 
     async def _home(self, request: PageRequest) -> Response:
         """Redirect the root URL to the user's start page.
@@ -312,9 +346,8 @@ class Pages:
         if route.open:
             return await handler(request)
         if request.session is None:
-            return self._sign_in.show_form(
-                request, "You are signed out, so nothing was changed. Sign in and try again."
-            )
+            reason = "You are signed out, so nothing was changed. Sign in and try again."
+            return self._sign_in.refuse(request, reason)
         self._actions.check_form(request, form_token(request.session.secret, request.prefix))
         if route.area == "/admin" and not route.any_key:
             grants.require_admin(request.caller)

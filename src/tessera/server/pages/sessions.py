@@ -10,6 +10,7 @@ browser's session therefore needs a second secret, which is a prefix of its page
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import hmac
 import re
@@ -30,7 +31,8 @@ from tessera.storage.port import AsyncEngine
 
 _PREFIX: Final = re.compile(r"/~[0-9a-f]{20}(?=/)")
 _COOKIES_MAX: Final = 50
-_COOKIE_VALUE: Final = re.compile(r"[A-Za-z0-9_-]{20,80}")
+_SIGNED_COOKIE_SECONDS: Final = 30  # enough to follow a redirect
+_COOKIE_VALUE: Final = re.compile(r"[A-Za-z0-9_-]{20,1200}")
 _LOOPBACK_HOST: Final = re.compile(rb"((.+\.)?localhost\.?|127\.[\d.]+|\[::1\])(:\d+)?", re.IGNORECASE)
 
 
@@ -148,6 +150,20 @@ class Cookies:
         """Return a header that sets an HttpOnly, SameSite=Strict cookie. Zero `seconds` deletes it."""
         text = f"{self._prefix}{name}={value}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict"
         return b"set-cookie", (text + "; Secure" if self._is_secure else text).encode()
+
+    def signed(self, name: str, text: str, secret: str, path: str) -> tuple[bytes, bytes]:
+        """Return a header that sets a short-lived cookie, which passes `text` to a session's page at `path`."""
+        encoded = base64.urlsafe_b64encode(text.encode(errors="replace")).decode().rstrip("=")
+        signature = _derived(secret, f"{name} {path} {encoded}")
+        return self.header(name, f"{encoded}_{signature}", _SIGNED_COOKIE_SECONDS)
+
+    def verified(self, name: str, secret: str, path: str) -> str:
+        """Return the text of a cookie that `signed` has set for this session and path, or an empty string."""
+        for value in self.from_any_node(name):
+            encoded, _, signature = value.rpartition("_")
+            if tokens_equal(signature, _derived(secret, f"{name} {path} {encoded}")):
+                return base64.urlsafe_b64decode(encoded + "==").decode()
+        return ""
 
 
 def form_token(secret: str, prefix: str = "") -> str:

@@ -57,7 +57,7 @@ class SignIn:
             headers.append(_BEARER)
         request.session = None
         request.prefix = ""
-        next_path = request.path if request.http.method == "GET" else request.form_value("next")
+        next_path = request.page_address() or request.form_value("next")
         from_link = status == HTTPStatus.OK  # only `show_link` passes this status
         if from_link:
             next_path = request.fields.get("next", "/")
@@ -89,7 +89,14 @@ class SignIn:
         if request.http.headers.get(b"sec-fetch-dest") != b"empty":
             with suppress(TesseraError):  # the session is useless without its key
                 await self._actions.sessions.end(request.secret)
-        return self.show_form(request, "Your API key has expired or been revoked, so nothing was changed.")
+        if request.http.method == "POST":
+            return self.refuse(request, "Your API key has expired or been revoked, so nothing was changed.")
+        return self.show_form(request, "Your API key has expired or been revoked. Sign in with another one.")
+
+    def refuse(self, request: PageRequest, reason: str) -> Response:
+        """Show the sign-in form in response to a form without a valid session, with what was typed."""
+        request.refuse(reason)
+        return self.show_form(request, reason)
 
     async def sign_in(self, request: PageRequest) -> Response:
         """Handle the sign-in form and start a session, replacing the browser's current session.

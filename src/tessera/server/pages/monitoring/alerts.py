@@ -10,7 +10,7 @@ from tessera.core.models import convert
 from tessera.monitoring.alerts.models import AlertRef, Alerts, ListAlerts
 from tessera.server.http.responses import Response
 from tessera.server.pages.monitoring.attention import AttentionCache
-from tessera.server.pages.page_request import PageActions, PageRequest, check_query, redirect
+from tessera.server.pages.page_request import PageActions, PageRequest, check_query, done, redirect
 from tessera.server.pages.rendering import path_of
 
 if TYPE_CHECKING:
@@ -60,4 +60,4 @@ class AlertPages:
     async def dismiss(self, request: PageRequest) -> Response:
         """Close an alert."""
         await self._actions.write(request, "dismiss_alert", convert(request.path_params, AlertRef))
-        return redirect("/admin/alerts")
+        return done(request, "/admin/alerts", "Alert dismissed.")

@@ -14,10 +14,10 @@ from tessera.api.operations import OPERATIONS
 from tessera.core.limits import SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.timestamps import rfc3339
-from tessera.monitoring.triage.ui_queries import recent_throughput
+from tessera.monitoring.triage.ui_queries import paused_until, recent_throughput
 from tessera.server.authentication import ANONYMOUS
 from tessera.server.http.responses import Response
-from tessera.server.pages.monitoring.attention import HANDLED, QUEUES, shown_counts, totals_by_state
+from tessera.server.pages.monitoring.attention import HANDLED, shown_counts, totals_by_state
 from tessera.server.pages.page_request import POLICY_LIVE, PageActions, PageRequest, PublicPage, check_query
 from tessera.server.pages.sparklines import CHART_HEIGHT, CHART_WIDTH, Activity, bars
 
@@ -25,6 +25,7 @@ CHARTS_MAX: Final = 20  # queues for which the dashboard charts the last hour
 BOARD_SECONDS: Final = 1  # how long a rendered dashboard is cached
 
 _DONE = Guarded(recent_throughput, None)
+_PAUSED_UNTIL = Guarded(paused_until, None)
 
 
 class Chart(Struct, frozen=True):
@@ -72,14 +73,13 @@ class Board:
         health: models.Health = await self._actions.engine.read(self._health, ANONYMOUS, Nothing())
         queue_health = shown_counts(health.queues, await self._actions.engine.read(HANDLED, ANONYMOUS, None))
         await self.sample()
-        queues: list[models.QueueConfig] = await self._actions.engine.read(QUEUES, ANONYMOUS, Nothing())
+        pauses = await self._actions.engine.read(_PAUSED_UNTIL, ANONYMOUS, None)
         minutes = {name: self._activity.minutes(name) for name in queue_health}
         busy = {name: minutes[name] for name in self._activity.busiest(CHARTS_MAX) if name in minutes}
-        paused = {queue.name for queue in queues if queue.paused}
         return dict(
             health=health,
-            paused=paused,
-            rows=sorted(queue_health.items(), key=lambda row: (-row[1].dead, row[0] not in paused, row[0])),
+            pauses=pauses,
+            rows=sorted(queue_health.items(), key=lambda row: (-row[1].dead, row[0] not in pauses, row[0])),
             sums=totals_by_state(queue_health),
             hour={name: sum(done) for name, done in minutes.items()},
             since=None if self._activity.since is None else rfc3339(self._activity.since)[11:16],  # HH:MM

@@ -13,7 +13,7 @@ from tessera.core.timestamps import rfc3339
 from tessera.monitoring.doubts import all_doubted, dismiss_all
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
-from tessera.server.pages.page_request import PageRequest, check_query, redirect, with_store
+from tessera.server.pages.page_request import PageRequest, check_query, done, with_store
 
 TASKS_SHOWN_MAX: Final = 200
 
@@ -44,4 +44,4 @@ class Doubts(Handlers):
             lambda store, _: dismiss_all(store, all_doubted(store, cause), cause, until),
         )
         self._attention.invalidate(request)
-        return redirect("/admin")
+        return done(request, "/admin", "Doubts dismissed.")

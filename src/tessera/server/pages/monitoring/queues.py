@@ -11,19 +11,22 @@ from collections import Counter
 from typing import Final
 
 from tessera import models
+from tessera.access.grants import Caller
 from tessera.access.guard import Guarded
 from tessera.access.key_expiry import REMEDY
 from tessera.changes.names import POLLING_QUEUE_SUFFIX, helper_queues
+from tessera.core.errors import InvalidState
 from tessera.core.models import Nothing
-from tessera.monitoring.workflows.models import ListTeamJobs
-from tessera.queue.handover.notes import notes_on_queue
+from tessera.core.runtime import Runtime
+from tessera.monitoring.triage.ui_queries import paused_until
+from tessera.queue.handover.notes import instructions, notes_on_queue
 from tessera.queue.state import queue_settings
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.monitoring.attention import LABELS, QUEUES, ROOT_CAUSES, totals_by_state
 from tessera.server.pages.monitoring.charts import charts, overview_charts
 from tessera.server.pages.monitoring.workers import high_failure_rate, slow_workers
-from tessera.server.pages.page_request import PageRequest, check_query, redirect
+from tessera.server.pages.page_request import PageRequest, check_query, done
 from tessera.server.pages.rendering import path_of
 from tessera.server.pages.statistics import (
     DAY,
@@ -35,6 +38,8 @@ from tessera.server.pages.statistics import (
     stamp,
 )
 from tessera.server.pages.task_pages import team_board
+from tessera.server.pages.task_pages.job_list import FIRST_JOBS, JOBS
+from tessera.storage.port import Transaction
 
 CAUSES_SHOWN_MAX: Final = 20
 # The sortable columns that describe the present, and their fields in `QueueHealth`.
@@ -45,6 +50,7 @@ _PRESENT: Final = {
     "dead": "dead",
     "oldest": "oldest_ready_age_seconds",
 }
+PAUSED_UNTIL: Final = Guarded(paused_until, None)
 _NOTES: Final = Guarded(notes_on_queue, None)
 
 
@@ -83,7 +89,7 @@ class Overview(Handlers):
             causes=await self._actions.read(request, ROOT_CAUSES, attention.failures),
             key_remedy=REMEDY,
             team=board,
-            jobs=(await self._actions.read(request, "team_jobs", ListTeamJobs(limit=1))).jobs,
+            jobs=await self._actions.read(request, JOBS, FIRST_JOBS),
             statistics=statistics,
             charts=overview_charts(statistics, period),
             today=stamp(period.now)[:10],
@@ -111,8 +117,9 @@ class QueuesPage(Handlers):
         )
         health = attention.health.queues
         series = {item.name: item for item in statistics.series}
+        pauses = await self._actions.read(request, PAUSED_UNTIL, None)
 
-        names = sorted(health, key=lambda name: (-health[name].dead, name not in attention.paused, name))
+        names = sorted(health, key=lambda name: (-health[name].dead, name not in pauses, name))
         if sorting.column == "name":
             names = sorting.apply(names, str)
         elif sorting.column in _PRESENT:
@@ -123,6 +130,7 @@ class QueuesPage(Handlers):
             request,
             "queues.html",
             queues={name: health[name] for name in names},
+            pauses=pauses,
             series=series,
             found=statistics,
             period=period,
@@ -138,7 +146,7 @@ class QueuePage(Handlers):
         check_query(request.fields, "within")
         period = requested_period(request.fields, self._actions.runtime.now_us())
         params = models.convert(request.path_params, models.AskInstructions)
-        instructions: models.QueueInstructions = await self._actions.read(request, "instructions", params)
+        stored: models.QueueInstructions = await self._actions.read(request, "instructions", params)
         notes: list[models.Note] = await self._actions.read(request, _NOTES, params)
         attention = await self._attention.summary(request, refresh=True)
         view = {"queue": params.queue}
@@ -156,8 +164,8 @@ class QueuePage(Handlers):
             "queue.html",
             name=params.queue,
             queue=attention.health.queues[params.queue],
-            is_paused=params.queue in attention.paused,
-            instructions=instructions.instructions,
+            pauses=await self._actions.read(request, PAUSED_UNTIL, None),
+            instructions=stored.instructions,
             notes=notes,
             period=period,
             charts=charts(statistics, period, view, self._palette),
@@ -173,15 +181,29 @@ class QueuePage(Handlers):
 
     async def note(self, request: PageRequest) -> Response:
         """Add a note for all of the queue's workers."""
-        fields = {**request.path_params, "text": request.form_text("text")}
+        fields = {**request.path_params, "text": request.required_text("text"), "worker": request.user_name}
         await self._actions.write(request, "note", models.convert(fields, models.AddNote))
-        return redirect(path_of("admin", "queues", request.path_params["queue"]))
+        return done(request, path_of("admin", "queues", request.path_params["queue"]), "Note added.")
 
     async def instruct(self, request: PageRequest) -> Response:
-        """Set the instructions for a queue, or for one kind of task in it."""
-        fields = {**request.path_params, "text": request.form_text("text")}
+        """Add or edit the instructions for a queue, or for one kind of task in it."""
+        is_edit = bool(request.form_value("edit"))
+        text = request.form_text("text") if is_edit else request.required_text("text")
+        fields = {**request.path_params, "text": text}
         if kind := request.form_value("kind").strip():
             fields["kind"] = kind
         params = models.convert(fields, models.SetInstructions)
-        await self._actions.write(request, "set_instructions", params)
-        return redirect(path_of("admin", "queues", request.path_params["queue"]))
+        await self._actions.save(request, "set_instructions", params, _new_instructions)
+        result = "Instructions saved." if text else "Instructions removed."
+        return done(request, path_of("admin", "queues", params.queue), result)
+
+
+def _new_instructions(
+    tx: Transaction, runtime: Runtime, caller: Caller, new: models.SetInstructions
+) -> models.SetInstructions:
+    stored = instructions(tx, runtime, caller, models.AskInstructions(new.queue)).instructions
+    if any((item.kind or None) == new.kind for item in stored):
+        raise InvalidState(
+            f"{new.kind or 'the whole queue'} already has instructions; use Edit to change them"
+        )
+    return new

@@ -260,8 +260,10 @@
     }
   }
 
-  const charts = [...document.querySelectorAll("figure.chart")].map((figure) => new Chart(figure));
+  let charts = [];
   function update() {
+    charts = [...document.querySelectorAll("figure.chart")]
+      .map((figure) => charts.find((chart) => chart.figure === figure) ?? new Chart(figure));
     localizeTimes();
     for (const chart of charts) chart.update();
   }

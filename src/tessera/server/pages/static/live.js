@@ -1,4 +1,5 @@
-// Refreshes the page's [data-live] regions when the store changes, and submits forms without navigating away.
+// Refreshes the page when the store changes, and submits forms without navigating away (see ../forms.py).
+// All of <main> is kept up to date. A [data-live] region is replaced on its own, which leaves the rest untouched.
 // Forms and links also work without this script, through full page loads.
 "use strict";
 (() => {
@@ -16,8 +17,19 @@
   let pressed = false; // replacing an element between press and release would lose the click
   const setStatus = (text) => { if (status && status.textContent !== text) status.textContent = text; };
   const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+  const parse = (text) => new DOMParser().parseFromString(text, "text/html");
   const regions = () => [...document.querySelectorAll("[data-live]")];
   const rendered = new WeakMap(regions().map((region) => [region, region.innerHTML]));
+  const main = document.querySelector("main");
+  let renderedOutline = outline(main);
+  let refused = null; // the latest error of a form: its element, and the form's identity
+
+  // Returns the HTML that is outside every region.
+  function outline(root) {
+    const copy = root.cloneNode(true);
+    for (const region of copy.querySelectorAll("[data-live]")) region.replaceChildren();
+    return copy.innerHTML;
+  }
 
   // Maps a name that identifies an element across renderings to that element.
   function named(root, selector) {
@@ -27,7 +39,7 @@
         : node.id || node.getAttribute("href") || node.getAttribute("aria-label") || node.getAttribute("name")
         || (node.matches("button, summary") ? node.textContent : node.className);
       const choice = node.matches("[type=checkbox], [type=radio], button") ? node.value : "";
-      let name = [node.tagName, label, choice, node.form?.getAttribute("action"), node.closest("[data-key]")?.dataset.key].join("\n");
+      let name = [node.tagName, label, choice, node.form?.dataset.form, node.closest("[data-key]")?.dataset.key].join("\n");
       while (found.has(name)) name += "+";
       found.set(name, node);
     }
@@ -65,6 +77,7 @@
     if (region.contains(focused) && focused.matches(TYPED) && !sending) {
       const twin = pairs.find(({ node }) => node === focused)?.twin;
       if (!twin || !replaceAround(region, newer, focused, twin)) return false;
+      if (!focused.matches("select") && !isEdited(focused) && focused.value !== twin.defaultValue) focused.value = focused.defaultValue = twin.defaultValue;
     } else region.replaceChildren(...newer.childNodes);
     const moved = pairs.filter(({ twin }) => region.contains(twin));
     for (const { node, twin } of moved) {
@@ -82,14 +95,25 @@
 
   // Updates the regions that differ from those in `text`. Returns true if none had to wait.
   function update(text) {
-    const fresh = new DOMParser().parseFromString(text, "text/html");
+    const fresh = parse(text);
     let complete = true, changed = false;
-    for (const region of regions()) {
+    const newerMain = fresh.querySelector("main"), newerOutline = outline(newerMain);
+    if (newerOutline !== renderedOutline) {
+      const inner = (root) => [...root.querySelectorAll("[data-live]")];
+      const htmls = new Map(inner(newerMain).map((region) => [region.dataset.live, region.innerHTML]));
+      complete = changed = replace(main, newerMain);
+      if (complete) {
+        renderedOutline = newerOutline;
+        for (const region of inner(main)) rendered.set(region, htmls.get(region.dataset.live));
+      }
+    }
+    for (const region of regions().filter((node) => !changed || !main.contains(node))) {
       const newer = fresh.querySelector(`[data-live="${CSS.escape(region.dataset.live)}"]`), html = newer?.innerHTML;
       if (!newer || !region.isConnected || html === rendered.get(region)) continue;
       if (replace(region, newer)) { rendered.set(region, html); changed = true; } else complete = false;
     }
     document.title = fresh.title;
+    if (refused && !refused.alert.isConnected) placeRefusal();
     updateSelection();
     if (changed) document.dispatchEvent(new Event("tessera:updated"));
     return complete;
@@ -137,7 +161,8 @@
       } catch (error) {
         if (error.message === "401") return setStatus("You are signed out. Reload the page to sign in.");
         if (error.name !== "AbortError") {
-          setStatus(error.message === "404" ? "This page no longer exists." : "Cannot reach the service. This page may be out of date.");
+          setStatus(error.message === "404" ? "This page no longer exists."
+            : error.message === "409" ? "This page is out of date. Reload it to see why." : "Cannot reach the service. This page may be out of date.");
           rest = RETRY_MS;
         }
       }
@@ -145,47 +170,105 @@
     }
   }
 
-  // Submits a [data-quiet] form with fetch and merges the resulting page into this one.
+  const inFlight = new Set(); // by identity, because a refresh may replace the element
+
+  // Submits a form with fetch, and shows its result, its error or its follow-up question.
   async function send(event) {
-    const form = event.target;
-    if (!form.matches("form[data-quiet]") || event.defaultPrevented) return;
+    const form = event.target, identity = form.dataset.form;
+    if (!identity || form.matches("[data-plain]") || event.submitter?.matches("[formaction]") || event.defaultPrevented) return;
     event.preventDefault();
+    if (inFlight.has(identity)) return;
+    const fields = new URLSearchParams(new FormData(form, event.submitter));
+    fields.set("_scripted", "1");
     pending?.abort();
     deferred = null;
-    const button = event.submitter;
-    const fields = new URLSearchParams(new FormData(form, button));
-    if (button) button.disabled = true;
+    clearMessages();
+    inFlight.add(identity);
+    form.ariaBusy = "true";
     sending += 1;
+    let isLeaving = false;
     try {
-      const response = await fetch(form.getAttribute("action") || location.href, { method: "POST", body: fields, cache: "no-store" });
-      const url = new URL(response.url);
-      if (!response.ok || url.pathname !== location.pathname) {
-        if (response.redirected) location.assign(response.url);
-        else showError(await response.text());
-        return;
-      }
-      history.replaceState(null, "", url.pathname + url.search);
-      for (const node of form.querySelectorAll("input[type=checkbox]")) node.checked = false;
-      for (const node of form.querySelectorAll("details[open]")) node.open = false;
-      if (form.closest("[data-live]")) form.reset();
-      etag = "";
-      const notice = document.querySelector('[data-live="notice"]');
-      if (notice) rendered.delete(notice); // clear any earlier error
-      update(await response.text());
-      document.querySelector('[data-live="notice"] [role=status]')?.scrollIntoView({ block: "nearest" });
+      const response = await fetch(form.getAttribute("action"), { method: "POST", body: fields, cache: "no-store" });
+      if (response.status === 204) isLeaving = await succeed(form, new URL(response.headers.get("location"), location.href));
+      else respond(form, parse(await response.text()), response.status);
     } catch {
-      setStatus("Cannot reach the service. Your change may not have been saved.");
+      showRefusal(form, alertWith("Cannot reach the service. Your change may not have been saved."));
     } finally {
       sending -= 1;
-      if (button) button.disabled = false;
+      form.ariaBusy = null;
+      if (!isLeaving) inFlight.delete(identity);
     }
   }
 
-  // Copies the message from an error page into this page.
-  function showError(text) {
-    const message = new DOMParser().parseFromString(text, "text/html").querySelector("[role=alert]");
-    const notice = document.querySelector('[data-live="notice"]');
-    if (message && notice) { notice.replaceChildren(message); message.scrollIntoView({ block: "nearest" }); }
+  // Empties a form that was accepted, and shows the page at `url`. Returns true if that is another page.
+  async function succeed(form, url) {
+    for (const each of form.closest("dialog") ? [form, asking] : [form]) each?.reset();
+    form.closest("dialog")?.remove();
+    const response = url.pathname === location.pathname && await fetch(url, { cache: "no-store" }).catch(() => null);
+    if (!response?.ok || response.redirected) {
+      location.assign(url);
+      return true;
+    }
+    const text = await response.text(), fold = form.closest("details");
+    if (fold?.matches(".menu, .new, .confirm, .edit")) {
+      fold.open = false;
+      fold.querySelector("summary").focus({ preventScroll: true });
+    }
+    history.replaceState(null, "", url.pathname + url.search);
+    etag = "";
+    update(text);
+    const result = parse(text).getElementById("result");
+    if (result) main.before(result);
+    else main.querySelector("[role=status]")?.scrollIntoView({ block: "nearest" });
+    return false;
+  }
+
+  let asking = null; // the form that the open dialog follows up on
+
+  // Shows the part of `page` that concerns a form that was not accepted yet.
+  function respond(form, page, httpStatus) {
+    const followUp = page.querySelector(".follow-up, .retry-choice");
+    if (!followUp || followUp.querySelector("#refusal")) {
+      const alert = page.querySelector("#refusal") ?? page.querySelector("main [role=alert]");
+      return showRefusal(form, alert ?? alertWith(`The service responded with status ${httpStatus}. Your change may not have been saved.`));
+    }
+    asking = form.closest("dialog") ? asking : form;
+    document.querySelector("dialog")?.remove();
+    const dialog = document.createElement("dialog"), close = document.createElement("button");
+    dialog.ariaLabel = page.querySelector("h1").textContent;
+    close.className = "quiet close";
+    close.textContent = "Close";
+    close.addEventListener("click", () => dialog.close());
+    dialog.addEventListener("close", () => { clearMessages(); dialog.remove(); });
+    dialog.append(followUp, close);
+    main.after(dialog);
+    dialog.showModal();
+  }
+
+  function alertWith(message) {
+    return Object.assign(document.createElement("p"), { className: "notice invalid", role: "alert", textContent: message });
+  }
+
+  function showRefusal(form, alert) {
+    alert.id = "refusal";
+    refused = { alert, identity: form.dataset.form };
+    placeRefusal()?.focus({ preventScroll: true });
+    alert.scrollIntoView({ block: "nearest" });
+  }
+
+  // Puts the latest error into its form, or at the top if that has gone. Returns the field that it names.
+  function placeRefusal() {
+    const form = document.querySelector(`form[data-form="${refused.identity}"]`);
+    (form ?? main).prepend(refused.alert);
+    const field = form?.querySelector(`[name="${CSS.escape(refused.alert.dataset.field ?? "")}"]`);
+    field?.setAttribute("aria-invalid", "true");
+    return field;
+  }
+
+  function clearMessages() {
+    refused = null;
+    for (const node of document.querySelectorAll("#result, #refusal")) node.remove();
+    for (const node of document.querySelectorAll("[aria-invalid]")) node.removeAttribute("aria-invalid");
   }
 
   // Updates the count of selected tasks and the "select all" checkbox.
@@ -237,6 +320,7 @@
       waiting?.abort();
     });
   }
+  addEventListener("pageshow", () => inFlight.clear()); // the Back button can restore this page
   updateSelection();
   document.querySelector(".tabs [aria-current]")?.scrollIntoView({ inline: "center", block: "nearest" });
   if (document.body.dataset.version && document.querySelector("[data-live]")) follow();

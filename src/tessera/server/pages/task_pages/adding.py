@@ -7,13 +7,12 @@ program or a worker that must take the task), it becomes an ordinary text task.
 from __future__ import annotations
 
 import hashlib
-from http import HTTPStatus
 
 from tessera import models
 from tessera.changes.destinations import CODING_KIND, Destinations
 from tessera.core import text_tasks
 from tessera.core.canonical_json import strict_json
-from tessera.core.errors import Forbidden, InvalidRequest, TesseraError
+from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.core.task_addresses import is_reserved
 from tessera.monitoring.triage.agent_list import PROGRAMS, AgentList
 from tessera.server.http.responses import Response
@@ -29,26 +28,29 @@ class AddTask(Handlers):
         """Show the empty form."""
         check_query(request.fields, "queue")
         await self._destinations(request)
-        return await self._form(request)
+        return await self._attention.page(
+            request,
+            "add_task.html",
+            seen=self._actions.runtime.now_us(),
+            queue=request.fields.get("queue"),
+            recipients=_recipients((await self._attention.summary(request)).agents),
+        )
 
     async def add(self, request: PageRequest) -> Response:
-        """Add the task and show it. After an error, show the form again with what was typed."""
+        """Add the task and show it."""
         allowed = await self._destinations(request)
         new_queue = request.form_value("new_queue").strip()
         queue = new_queue or request.form_value("queue")
-        try:
-            recipient = await self._recipient(request)
-            # The team's workers take no task that has another recipient, so that becomes a text task.
-            kind = None if recipient else allowed.kinds.get(queue)
-            task = _task(request, queue, kind or text_tasks.DEFAULT_KIND, recipient)
-            if queue not in allowed.kinds:
-                existing = (await self._attention.summary(request)).health.queues
-                if not (new_queue and allowed.may_create) or queue in existing:
-                    raise Forbidden(f"you cannot add a task to the queue {queue}: choose another queue")
-                await self._actions.write(request, "define_queue", models.DefineQueue(name=queue))
-            added: models.Enqueued = await self._actions.write(request, "enqueue", task)
-        except TesseraError as error:
-            return await self._form(request, error)
+        recipient = await self._recipient(request)
+        # The team's workers take no task that has another recipient, so that becomes a text task.
+        kind = None if recipient else allowed.kinds.get(queue)
+        task = _task(request, queue, kind or text_tasks.DEFAULT_KIND, recipient)
+        if queue not in allowed.kinds:
+            existing = (await self._attention.summary(request)).health.queues
+            if not (new_queue and allowed.may_create) or queue in existing:
+                raise Forbidden(f"you cannot add a task to the queue {queue}: choose another queue")
+            await self._actions.write(request, "define_queue", models.DefineQueue(name=queue))
+        added: models.Enqueued = await self._actions.write(request, "enqueue", task)
         self._attention.invalidate(request)
         if task.kind == CODING_KIND:
             board_filter = queue if request.form_value("only") else None
@@ -71,20 +73,6 @@ class AddTask(Handlers):
             raise InvalidRequest(f"no agent or program is called {to}: choose one from the list")
         return recipient
 
-    async def _form(self, request: PageRequest, error: TesseraError | None = None) -> Response:
-        return await self._attention.page(
-            request,
-            "add_task.html",
-            error.status if error else HTTPStatus.OK,
-            form_error=error.detail if error else None,
-            seen=request.form_value("seen") or self._actions.runtime.now_us(),
-            queue=request.form_value("queue") or request.fields.get("queue"),
-            new_queue=request.form_value("new_queue"),
-            to=request.form_value("to"),
-            recipients=_recipients((await self._attention.summary(request)).agents),
-            words=request.form_value("text"),
-        )
-
 
 def _recipients(agents: AgentList) -> dict[str, list[str]]:
     """Return the recipients that the form offers, under their headings."""
@@ -103,7 +91,7 @@ def _task(request: PageRequest, queue: str, kind: str, recipient: str | None) ->
     """Build the form's task. Its id is derived from the form, so submitting a form twice adds one task."""
     if not queue:
         raise InvalidRequest("choose a queue for the task")
-    words = request.form_value("text").replace("\r\n", "\n").strip()
+    words = request.form_text("text")
     fields = text_tasks.fields(words)
     if kind == CODING_KIND:
         del fields["labels"]  # a team's runners read JSON

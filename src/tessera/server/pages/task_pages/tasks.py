@@ -17,12 +17,9 @@ from msgspec.structs import replace
 from tessera import models
 from tessera.access.guard import Guarded
 from tessera.changes.names import LANDING_QUEUE_SUFFIX, original_id
-from tessera.core import text_tasks
-from tessera.core.documents.exact_json import document
-from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.errors import InvalidRequest, NotFound, TesseraError
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.states import STATES
-from tessera.core.time_parsing import seconds
 from tessera.core.timestamps import parse_time, rfc3339
 from tessera.monitoring.triage.paging import extended, is_short
 from tessera.monitoring.triage.search import GROUPS_MAX, count_once, find_top_level
@@ -33,6 +30,7 @@ from tessera.server.pages.monitoring.attention import read_agents, totals_by_sta
 from tessera.server.pages.page_request import PageRequest, check_query, redirect
 from tessera.server.pages.rendering import path_of
 from tessera.server.pages.statistics import SPANS, start_of_range
+from tessera.server.pages.task_pages import task_edits
 from tessera.server.pages.task_pages.bulk_changes import FIND_ONCE, UNFINISHED
 from tessera.server.pages.task_pages.retry_choice import RetryHandlers, chosen_start
 from tessera.server.pages.task_pages.team_board import change_states
@@ -260,16 +258,65 @@ class Tasks(RetryHandlers):
             progress = await self._changes.requeue(request, task_ids, **chosen_start(request))
         elif action == "dismiss":
             progress = await self._changes.dismiss(request, selection, *consequences)
-        elif action == "cancel":
-            reason = request.form_value("reason").replace("\r\n", "\n").strip()
-            if not reason:
-                raise InvalidRequest("enter a reason for cancelling; it is saved with the tasks")
-            progress = await self._changes.cancel(request, selection, reason)
-        elif action == "edit":
-            progress = await self._changes.edit(request, selection, _edits(request))
+        elif action in ("cancel", "edit"):
+            return await self._change_with_details(request, action, selection)
         else:
             raise InvalidRequest("the action must be requeue, cancel, dismiss or edit")
         return self._redirect_back(request, progress)
+
+    async def _change_with_details(
+        self, request: PageRequest, action: str, selection: models.TaskFilter | list[str]
+    ) -> Response:
+        """Cancel or edit tasks. A second form asks for the reason or the new values, if they are missing.
+
+        A checkbox belongs to only one form, so the list's form has only the selection and the buttons.
+        """
+        listed = selection if isinstance(selection, list) and action == "edit" else []
+        views = [
+            await self._actions.read(request, "task", models.convert({"task_id": task_id}, models.AskTask))
+            for task_id in (listed if len(listed) <= TASKS_SHOWN_MAX else [])
+        ]
+        present = task_edits.present_values(views)
+        details = [name for name in request.form if name == "reason" or name.startswith("new_")]
+        status: int = HTTPStatus.OK
+        if details:
+            try:
+                return self._redirect_back(request, await self._apply(request, action, selection, present))
+            except TesseraError as error:
+                if not request.form_value("follows_up"):
+                    raise
+                request.refuse(error.detail)
+                status = error.status
+        return await self._attention.page(
+            request,
+            "bulk_form.html",
+            status,
+            action=action,
+            applies_to_all=isinstance(selection, models.TaskFilter),
+            present=present,
+            fields={
+                name: request.form[name] for name in request.form if name not in (*details, "follows_up")
+            },
+        )
+
+    async def _apply(
+        self,
+        request: PageRequest,
+        action: str,
+        selection: models.TaskFilter | list[str],
+        present: dict[str, str],
+    ) -> Progress:
+        """Start to cancel or edit tasks. Raise an error if that has changed none, so that the form is kept."""
+        if action == "edit":
+            edits = task_edits.edits(request.form, present, self._actions.runtime.now_us())
+            progress = await self._changes.edit(request, selection, edits)
+        elif reason := request.form_text("reason"):
+            progress = await self._changes.cancel(request, selection, reason)
+        else:
+            raise InvalidRequest("reason: enter a reason for cancelling; it is saved with the tasks")
+        if not (progress.running or progress.done) and (why := progress.problem or progress.why):
+            raise InvalidRequest(why)
+        return progress
 
     async def undo(self, request: PageRequest) -> Response:
         """Undo a bulk change."""
@@ -311,33 +358,3 @@ def _shown_state(task: models.FoundTask, details: Details | None) -> str:
 
 def _instant(stamp: str) -> int:
     return parse_time(stamp, "time") or 0
-
-
-def _edits(request: PageRequest) -> dict[str, object]:
-    """Return the new values, such as `priority`, that the user entered in the bulk edit form.
-
-    Blank fields are left out.
-    """
-    entered = {
-        name: request.form_value(f"new_{name}").strip()
-        for name in ("priority", "queue", "delay", "end", "brief", "words")
-    }
-    edits: dict[str, object] = {}
-    try:
-        if entered["priority"]:
-            edits["priority"] = int(entered["priority"])
-        if entered["delay"]:
-            edits["delay_seconds"] = seconds(entered["delay"])
-        if entered["end"]:
-            edits["cancel_after_seconds"] = seconds(entered["end"])
-        if entered["brief"]:
-            edits["brief"] = document(entered["brief"])
-    except ValueError as error:
-        raise InvalidRequest(f"invalid value: {error}") from error
-    if entered["words"]:
-        edits["brief"] = {text_tasks.WORDS: entered["words"].replace("\r\n", "\n")}
-    if entered["queue"]:
-        edits["queue"] = entered["queue"]
-    if not edits:
-        raise InvalidRequest("fill in at least one field to change")
-    return edits
