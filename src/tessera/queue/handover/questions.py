@@ -119,8 +119,8 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
         resumption = stored_questions.resumption(
             tx, runtime, caller, task, document, "answer", worker, withdraws
         )
-    elif row.answer_schema is not None and not withdraws:
-        input_schema.validate_input(document, row.answer_schema, "answer")
+    elif not withdraws:
+        input_schema.validate_answer(document, row.answer_schema, "answer")
     approval = budgets.Approval(tx, task, question)
     author = worker or _name_of(tx, caller)
     runtime.crash_point("answer.read")
