@@ -10,7 +10,7 @@ rest.
 
 from typing import Final
 
-VERSION: Final = "0.8.0"
+VERSION: Final = "0.9.0"
 API_VERSION: Final = 2  # raise it when the client starts to need something that earlier services lack
 # The response header that lists the positions of tasks that already existed with a different brief.
 OTHER_BRIEFS: Final = "x-other-briefs"
