@@ -1,0 +1,1 @@
+"""Exports of the formats that the other fixtures lack, as releases wrote them."""
