@@ -7,7 +7,7 @@
 #
 # The proxy listens on loopback only, without TLS. To expose it, edit deploy/Caddyfile: replace
 # `:{$TESSERA_PROXY_PORT}` with a host name and remove `auto_https off`, so that Caddy obtains a certificate.
-# Then publish port 443 instead.
+# Then publish port 443 instead, and set TESSERA_PUBLIC_STATUS=off, or anyone can see your queues' names and counts.
 name: tessera
 
 x-node: &node
@@ -17,6 +17,7 @@ x-node: &node
     PGPASSWORD: ${POSTGRES_PASSWORD:?set it, and keep it}
     TESSERA_HOST: 0.0.0.0
     TESSERA_EDGE_SECRET: ${TESSERA_EDGE_SECRET:?set it, and keep it}
+    TESSERA_PUBLIC_STATUS: ${TESSERA_PUBLIC_STATUS:-on}
     TESSERA_LOG: json
   depends_on:
     postgres:

@@ -56,6 +56,7 @@ def _authentication(api: dict[str, Any]) -> list[str]:
         table(("Header", "Value"), rows),
         "",
         f"These routes of the API need no key: {', '.join(public)}.",
+        "With `tessera serve --no-public-status`, `GET /v1/health` needs one.",
         "",
     ]
 

@@ -56,6 +56,7 @@ def swarm_toml() -> str:
 def environment_variables() -> str:
     """Return the page that lists every `TESSERA_*` variable."""
     store, *service = _variable_rows(Settings)
+    service.append(("`TESSERA_PUBLIC_STATUS`", "`on` or `off`", "`on`", environment.PUBLIC_STATUS))
     headers = ("Variable", "Type", "Default", "Meaning")
     cache = {"CACHE_NAME": "The directory of the cache `NAME` that is declared under `[workspace]`."}
     sections = {
@@ -76,7 +77,7 @@ def environment_variables() -> str:
             _plain(environment.FOR_WORKTREES | cache),
         ),
         "Messages": (
-            "[`tessera message`](mail.md) reads these.",
+            "[`tessera mail`](mail.md) reads these.",
             _plain(environment.MESSAGES),
         ),
         "Wakes": ("These configure the [wake service](wakes.md).", _plain(environment.WAKE)),

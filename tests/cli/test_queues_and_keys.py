@@ -182,6 +182,16 @@ def test_issue_warns_that_queues_share_the_store(cli, store) -> None:
     assert store.keys()[-1].scopes == ["store", "view"]
 
 
+@pytest.mark.parametrize("flags", [(), ("--json",)])
+def test_issue_says_that_other_queues_are_public(cli, flags) -> None:
+    issued = cli("keys", "issue", "--queue", "q", *flags)
+
+    assert "counts of all queues are public" in issued.stderr
+    assert "tessera serve --no-public-status" in issued.stderr
+    assert "public" not in issued.stdout
+    assert "public" not in cli("keys", "issue", *flags).stderr
+
+
 def test_issue_warns_of_a_missing_queue(cli, store) -> None:
     """A key for a missing queue is issued with a warning. Kinds and existing queues cause none."""
     issued = cli("keys", "issue", "--queue", "q", "--queue", "absent", "--kind", "any")

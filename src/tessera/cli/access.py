@@ -29,6 +29,10 @@ _SHARED_STORE: Final = (
     "warning: records, buckets, blobs and feeds are shared by all queues, so --queue does not limit this "
     "key's access to them. To keep such data apart, use separate stores."
 )
+_PUBLIC_STATUS: Final = (
+    "note: the names and task counts of all queues are public: any key can read them, and /board and "
+    "/v1/health show them without one. To require a key, run `tessera serve --no-public-status`."
+)
 
 
 @click.group()
@@ -48,7 +52,10 @@ def keys() -> None:
 @options.prints
 @options.makes_store
 def issue(store: Tessera, emit: Any, **body: Any) -> None:
-    """Create an API key and print its secret, which is shown only once.
+    """Create an API key and print its secret once.
+
+    --queue does not hide the names and task counts of other queues. Any key can read them, and so can
+    visitors without a key, unless the service runs with `tessera serve --no-public-status`.
 
     \b
     Example:
@@ -59,8 +66,10 @@ def issue(store: Tessera, emit: Any, **body: Any) -> None:
     grant = {name: getattr(issued.grant, name) for name in TOP_LEVEL_FIELDS}
     emit(issued, wire={"key": issued.key, "grant": issued.grant, **grant})
     _warn_about_unknown_queues(store, issued.grant.queues)
-    if "store" in issued.grant.scopes and ALL not in issued.grant.queues:
-        click.echo(_SHARED_STORE, err=True)
+    if ALL not in issued.grant.queues:
+        click.echo(_PUBLIC_STATUS, err=True)
+        if "store" in issued.grant.scopes:
+            click.echo(_SHARED_STORE, err=True)
     click.echo("Save this key now. Only its hash is stored, so it cannot be shown again.", err=True)
 
 

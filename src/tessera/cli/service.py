@@ -26,6 +26,11 @@ from tessera.core.errors import InvalidRequest
     metavar="N",
     help="Port to listen on; 0 picks a free port.  [env var: TESSERA_PORT; default: 8787]",
 )
+@click.option(
+    "--no-public-status",
+    is_flag=True,
+    help="Require an API key for /board and /v1/health.  [env var: TESSERA_PUBLIC_STATUS=off]",
+)
 @click.option("--port-fallback", is_flag=True, help="Pick a free port if the port is in use.")
 @click.option("--tls-cert", metavar="FILE", help="Serve HTTPS with this certificate (PEM).")
 @click.option("--tls-key", metavar="FILE", help="Private key for --tls-cert (PEM).")
@@ -34,7 +39,7 @@ from tessera.core.errors import InvalidRequest
     metavar="FILE",
     help="Send alerts according to the rules in this file.  [env var: TESSERA_ALERTS]",
 )
-@click.option("--insecure", is_flag=True, help="Allow a non-loopback address without TLS or an edge secret.")
+@click.option("--insecure", is_flag=True, help="Listen on the network without TLS or TESSERA_EDGE_SECRET.")
 @click.option("--link-only", is_flag=True, help="In a terminal, print the sign-in link without the URL.")
 def serve(
     tls_cert: str | None,
@@ -42,6 +47,7 @@ def serve(
     insecure: bool,
     port_fallback: bool,
     link_only: bool,
+    no_public_status: bool,
     **settings: Any,
 ) -> None:
     """Serve the web UI, HTTP API and MCP endpoint.
@@ -51,6 +57,10 @@ def serve(
 
     In a repository that was set up with `tessera team`, it serves the team's store. A decision in the web
     UI restarts the team's agents, unless you have stopped them with `tessera down`.
+
+    Anyone who can reach the service sees the names and task counts of all queues, at /board and /v1/health,
+    unless you pass --no-public-status. Any API key can still read them. The probes /healthz and /readyz never
+    need a key.
 
     \b
     Example:
@@ -89,6 +99,7 @@ def serve(
         tls=files,
         insecure=insecure,
         port_fallback=port_fallback,
+        public_status=not no_public_status,
         beside=[wake_gauges],
         show_link=_show_link if is_terminal else None,
         user_mail=mail_recipients.unread_by_user_or_nothing,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Sequence
+from configparser import ConfigParser
 from typing import Any
 
 from msgspec.structs import replace
@@ -13,6 +14,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.locations.store_urls import Where, resolve_store_url
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.settings import Settings, from_environ
+from tessera.core.text.text_decoding import setting
 from tessera.opening import loop_engine_factory
 from tessera.server.asgi import AsgiApp
 from tessera.server.endpoints.prometheus import GaugeSource
@@ -30,6 +32,7 @@ def serve(
     port_fallback: bool = False,
     user_mail: Callable[[], Sequence[Any]] | None = None,
     team_stalls: Callable[[], Sequence[Any]] | None = None,
+    public_status: bool = True,
     **given: Any,
 ) -> None:
     """Serve a store over HTTP until SIGTERM.
@@ -49,6 +52,7 @@ def serve(
         user_mail: Returns the unread messages of the user who runs the service, as `Mail.ls` does with
             `include_body`. The web UI shows them only to that user.
         team_stalls: Returns why a repository's started agents make no progress, for the web UI.
+        public_status: Show the queues' names and counts to anyone, as in `asgi_app`.
         **given: Settings that override the environment. None values are ignored.
 
     Raises:
@@ -59,8 +63,9 @@ def serve(
     if given.get("store") is None:
         given["store"] = resolve_store_url(None)
     settings = from_environ(os.environ, **given)
+    is_public = public_status and _environment_allows_public_status()
     parts = _service_parts(settings, runtime or real_runtime(), owns_loop=True, gauge_sources=beside)
-    parts = replace(parts, user_mail=user_mail, team_stalls=team_stalls)
+    parts = replace(parts, public_status=is_public, user_mail=user_mail, team_stalls=team_stalls)
     lifecycle.serve(parts, started, tls, insecure, show_link, port_fallback)
 
 
@@ -74,7 +79,8 @@ def asgi_app(
     Args:
         store: The store's file or database. Defaults to the same store as `tessera.open`.
         public_status: Show the queues' names and counts to anyone, at `/board` and `/v1/health`. If False,
-            the board redirects to the overview, and `/v1/health` needs an API key.
+            or if `TESSERA_PUBLIC_STATUS` is `off`, the board redirects to the overview, and `/v1/health`
+            needs an API key.
         runtime: The source of time and randomness, for tests. See `tessera.testing.World`.
         **given: Settings that override the environment, such as `alerts` for `TESSERA_ALERTS`.
 
@@ -93,12 +99,20 @@ def asgi_app(
     if unknown := given.keys() - known:
         raise InvalidRequest(f"asgi_app has no setting {min(unknown)!r}; use {', '.join(sorted(known))}")
     settings = from_environ(os.environ, store=resolve_store_url(store), **given)
+    is_public = public_status and _environment_allows_public_status()
 
     def create_parts() -> ServiceParts:
         parts = _service_parts(settings, runtime or real_runtime(), owns_loop=False)
-        return replace(parts, public_status=public_status)
+        return replace(parts, public_status=is_public)
 
     return AsgiApp(create_parts)
+
+
+def _environment_allows_public_status() -> bool:
+    word = setting(os.environ.get("TESSERA_PUBLIC_STATUS", "")).lower() or "on"
+    if word not in ConfigParser.BOOLEAN_STATES:
+        raise InvalidRequest("TESSERA_PUBLIC_STATUS: expected on or off")
+    return ConfigParser.BOOLEAN_STATES[word]
 
 
 def _service_parts(

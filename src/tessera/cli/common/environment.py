@@ -15,6 +15,10 @@ STORE_ACCESS: Final = {
     "KEY_FILE": "A file that holds the API key, as with `--key-file`.",
     "D1_SECRET": "The secret of the Cloudflare Worker in front of a `d1://` store.",
 }
+PUBLIC_STATUS: Final = (
+    "Whether `/board` and `/v1/health` show all queues' names and counts without an API key. With `off`, as "
+    "with `--no-public-status`, both need a key. Any key can read all names and counts."
+)
 FOR_TASKS: Final = {
     "TASK_ID": "The task's id.",
     "FENCING_TOKEN": "The fencing token of the task's lease.",
@@ -58,7 +62,9 @@ TESTING: Final = {
 }
 # LONG is used by Tessera's test suite, and is one letter away from LOG.
 INTERNAL: Final = frozenset(("WORKTREE_OWNER", "WORKTREE_SCOPE", "GIT_TOKEN", "CHECKOUT", "HOOK", "LONG"))
-OTHERS: Final = INTERNAL.union(STORE_ACCESS, FOR_TASKS, FOR_WORKTREES, MESSAGES, WAKE, TESTING)
+OTHERS: Final = INTERNAL.union(
+    STORE_ACCESS, ["PUBLIC_STATUS"], FOR_TASKS, FOR_WORKTREES, MESSAGES, WAKE, TESTING
+)
 _NUMBER: Final = re.compile(r"_?\d+$")
 _SHORT: Final = 4  # names up to this long may have one wrong letter, longer ones two
 
