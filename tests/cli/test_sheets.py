@@ -6,6 +6,7 @@ import io
 import json
 from pathlib import Path
 
+import openpyxl
 import pytest
 
 from tessera.core import text_tasks
@@ -44,6 +45,19 @@ def test_the_hints_lead_to_the_finished_sheet(cli, fake_claude):
         .read_bytes()
         .startswith("\ufeffprompt,answer,error,state,task\ncafé,CAFé,,done,".encode())
     )
+
+
+@pytest.mark.parametrize("output", ["-o out.ods", "-oout.ods", "--output=out.ods", "--output out.ods"])
+def test_the_hint_for_an_unsupported_format_keeps_the_options(cli, output):
+    add(cli, "prompt\ncafé\n".encode("cp1252"), "--encoding", "cp1252")
+    Path("out.xlsx").write_text("another workbook")
+    typed = ["--sheet", "in.csv", "--column", "prompt", "--encoding", "cp1252"]
+
+    [hint] = suggested(cli("results", *output.split(), "q", *typed, code=2).stderr)
+
+    assert hint == ["results", "q", *typed, "-o", "out-results.xlsx"]
+    cli(*hint)
+    assert list(openpyxl.load_workbook("out-results.xlsx").active.values)[1][0] == "café"
 
 
 @pytest.mark.parametrize(

@@ -54,6 +54,16 @@ def with_arguments(*arguments: str) -> str:
     )
 
 
+def with_option(flags: tuple[str, ...], value: str) -> str:
+    """Return the running command with another value for an option. `flags` are all its spellings."""
+    line = running()
+    words = list(line.rest)
+    for index, option in reversed(list(line.options())):
+        if option[0].startswith(flags):
+            del words[index : index + len(option)]
+    return shown(*line.path, *_with_flags(words, [flags[0], value]))
+
+
 def corrected(mistake: str, correction: str) -> str | None:
     """Return the running command with one word replaced, or None unless it has that word exactly once."""
     line = running()

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, BinaryIO, Final, cast
 import click
 
 from tessera.cli.common import byte_streams, options
-from tessera.cli.common.command_lines import command, flags_of
+from tessera.cli.common.command_lines import command, flags_of, with_option
 from tessera.cli.common.unknown_names import expand_task_id, is_unknown_task
 from tessera.cli.tasks import file_options, retries
 from tessera.cli.tasks.waiting_hints import start_command
@@ -274,13 +274,8 @@ def _needs_worker(store: Tessera, queue: str, queued: int) -> bool:
 
 
 def _spreadsheet_command(target: str) -> str:
-    """Return the current command, changed to write an .xlsx file in place of `target`."""
-    params = click.get_current_context().params
-    words = ["results"]
-    if params["name"]:
-        words.append(params["name"])
-    for state in params["states"]:
-        words += ["--state", state_word(state)]
-    if params["kind"]:
-        words += ["--kind", params["kind"]]
-    return command(*words, "-o", str(Path(target).with_suffix(".xlsx")))
+    """Return the current command, changed to write a new .xlsx file in place of `target`."""
+    workbook = Path(target).with_suffix(".xlsx")
+    while workbook.exists():  # it may be the file that the tasks came from
+        workbook = workbook.with_stem(f"{workbook.stem}-results")
+    return with_option(("-o", "--output"), str(workbook))
