@@ -8,7 +8,7 @@ import click
 
 from generators.writing import NOTE, table
 from tessera.cli.help_pages import help_page
-from tessera.cli.main import COMMANDS, REFERENCE, main
+from tessera.cli.main import PARTS, REFERENCE, main
 
 _WIDTH = 78  # as in a terminal of 80 columns
 
@@ -25,13 +25,15 @@ def page() -> str:
         REFERENCE,
         "",
     ]
-    for heading, commands in COMMANDS.items():
-        rows: list[tuple[str, ...]] = [
-            (f"[`{name}`](#tessera-{name})", summary) for name, (_, summary) in commands.items()
-        ]
-        lines += [f"## {heading}", "", table(("Command", "Purpose"), rows), ""]
-        for name in commands:
-            lines += _entries(root, name, level=3)
+    for title, introduction, headings in PARTS:
+        lines += [f"## {title}", "", introduction, ""]
+        for heading, commands in headings.items():
+            rows: list[tuple[str, ...]] = [
+                (f"[`{name}`](#tessera-{name})", summary) for name, (_, summary) in commands.items()
+            ]
+            lines += [f"### {heading}", "", table(("Command", "Purpose"), rows), ""]
+    for name in main.list_commands(root):
+        lines += _entries(root, name, level=2)
     return "\n".join(lines)
 
 

@@ -14,7 +14,7 @@ import pytest
 from tessera.api.operations import OPERATIONS
 from tessera.cli.command_table import Table
 from tessera.cli.help_pages import AGENT_OPTIONS, COMMON_OPTIONS
-from tessera.cli.main import COMMANDS, MAIN_COMMANDS, SHOWN_AS, main
+from tessera.cli.main import MAIN_COMMANDS, main
 from tessera.core.limits import PAGE_DEFAULT
 from tests.cli.command_tree import commands
 
@@ -78,7 +78,8 @@ def test_a_command_with_two_names_says_which_to_use() -> None:
     short = {command: name for name, command in named.items() if name.count(" ") == 1}
     for name, command in named.items():
         if short.get(command, name) != name:
-            assert f"`{name}` is an alias of `{short[command]}`." in command.help
+            alias, preferred = (short[command], name) if "queues" in name else (name, short[command])
+            assert f"`{alias}` is an alias of `{preferred}`." in command.help
 
 
 def test_help_loads_nothing_but_click_and_the_table() -> None:
@@ -196,24 +197,16 @@ def test_commands_share_their_options(path: str, command: click.Command) -> None
     group = " ".join(path.split()[:2])
     if path not in WITHOUT_STORE:
         assert {
-            "tessera message": "--catalog",
+            "tessera mail": "--catalog",
             "tessera wake": "--socket",
             "tessera migrate-store": "source",
         }.get(group, "--store") in names
     assert ("--json" in names) == (path not in WITHOUT_JSON)
 
 
-def test_help_all_lists_every_command(cli) -> None:
-    """`tessera help --all` lists every command under its heading."""
-    text = cli("help", "--all").stdout
-
-    for heading, rows in COMMANDS.items():
-        assert f"{heading}:" in text
-        for name in rows:
-            assert f"\n  {name} " in text
-
-
-@pytest.mark.parametrize(("alias", "name"), [("nouns", "documents"), ("approvals", "key-approvals")])
+@pytest.mark.parametrize(
+    ("alias", "name"), [("nouns", "documents"), ("approvals", "key-approvals"), ("message", "mail")]
+)
 def test_a_released_name_is_an_alias(cli, alias: str, name: str) -> None:
     """The released name runs the same command, whose help mentions it. The list shows one name only."""
     assert cli(alias, "--help").stdout == cli(name, "--help").stdout
@@ -245,7 +238,7 @@ def test_the_front_page_lists_the_main_commands() -> None:
     assert text.startswith("Usage: tessera ")
     assert max(map(len, text.splitlines())) <= 80
     listed = re.findall(r"^  ([a-z-]+)  ", text.partition("Options:")[0], re.MULTILINE)
-    assert listed == [SHOWN_AS.get(name, name) for names in MAIN_COMMANDS.values() for name in names]
+    assert listed == [name for names in MAIN_COMMANDS.values() for name in names]
     assert listed[0] == "team"
     assert "team of AI agents" in text.splitlines()[1]
     assert "web UI" in text

@@ -1,4 +1,4 @@
-"""The output, prompts and exit codes of `tessera message`."""
+"""The output, prompts and exit codes of `tessera mail`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ FILENAME = r"\d{13}-[0-9a-z]{6}\.md"
 
 
 class MessageCli:
-    """Runs `tessera message` against one catalog."""
+    """Runs `tessera mail` against one catalog."""
 
     def __init__(self, catalog: Path) -> None:
         self.catalog = catalog
@@ -33,7 +33,7 @@ class MessageCli:
 
 @pytest.fixture
 def message(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> MessageCli:
-    """The `tessera message` command, on a catalog with the agents Alice and Bob."""
+    """The `tessera mail` command, on a catalog with the agents Alice and Bob."""
     monkeypatch.delenv("ST_AGENT", raising=False)
     command = MessageCli(tmp_path / "catalog")
     command("agents", "add", "h.alice")

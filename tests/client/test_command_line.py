@@ -41,7 +41,7 @@ def test_task_lifecycle_over_http(run) -> None:
 def test_service_error_is_one_line_and_an_exit_code(run) -> None:
     """A service error produces the same message and exit code as on a local store."""
     error = run("tasks", "show", "nobody", code=1).stderr
-    assert error == "error: not_found: the task does not exist: find its id with `tessera tasks find WORD`\n"
+    assert error == "error: not_found: the task does not exist: find its id with `tessera search WORD`\n"
     wrong = run("counts", code=1, TESSERA_KEY="wrong")
     assert wrong.stderr.startswith("error: unauthorized: ")
 

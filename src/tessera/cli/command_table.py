@@ -19,7 +19,7 @@ Headings: TypeAlias = dict[str, dict[str, tuple[str, str]]]
 TYPED_WORDS: Final = "tessera.words"  # the key in `Context.meta` of the command line that hints refer to
 # Other names for commands, matched from the start of the command line. Click suggests names for typos.
 SYNONYMS: Final = {
-    "mail": "message",
+    "message": "mail",
     "nouns": "documents",
     "approvals": "key-approvals",
     "add": "enqueue",
@@ -79,9 +79,14 @@ class Table(click.Group):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the help's list of commands, grouped by heading, without importing any command."""
-        for heading, rows in self.headings.items():
-            with formatter.section(heading):
-                formatter.write_dl([(name, summary) for name, (_, summary) in rows.items()])
+        write_headings(self.headings, formatter)
+
+
+def write_headings(headings: Headings, formatter: click.HelpFormatter) -> None:
+    """Write a section for each heading, with the names and summaries of its commands."""
+    for heading, rows in headings.items():
+        with formatter.section(heading):
+            formatter.write_dl([(name, summary) for name, (_, summary) in rows.items()])
 
 
 class CommandLine(NamedTuple):

@@ -54,6 +54,8 @@ _OF_QUEUE = click.option(
 def notes() -> None:
     """Add and read notes on tasks and queues.
 
+    To correct or add to a task, use `tessera tell`. `tessera logs` shows a task's notes.
+
     \b
     Example:
       tessera notes add "The brief names the wrong file: it is b.py." --task t_0198c2
@@ -116,6 +118,9 @@ def list_notes(store: Tessera, emit: Any, **filters: Any) -> None:
 @click.group()
 def questions() -> None:
     """Ask, list and answer questions about tasks.
+
+    To see and answer the open questions, use `tessera answer`. These commands also ask questions, list
+    answered ones, and revoke agents' permissions.
 
     \b
     Example:

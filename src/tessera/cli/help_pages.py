@@ -24,12 +24,12 @@ COMMON_OPTIONS: Final = {
     "tasks edit": "--words --brief --title --priority --to-queue --delay --dry-run",
     "queues define": "--max-attempts --lease-seconds --paused",
     "schedules define": "--cron --every --timezone --queue --brief",
-    "message send": "--message --as --subject --wake",
+    "mail send": "--message --as --subject --wake",
     "wake attach": "--repo --name --harness --pane",
     "init": "--agent --count --check --model",
     "up": "--dry-run --drain --sequential",
     "land": "--worker --check --into --push",
-    "serve": "--host --port --store",
+    "serve": "--host --port --no-public-status --store",
 }
 # The options of `work` that apply only to coding agents.
 AGENT_OPTIONS: Final = {

@@ -23,9 +23,10 @@ job = click.argument("job_id", metavar="JOB_ID")
 
 @click.group()
 def jobs() -> None:
-    """Record and list LLM usage and cost.
+    """Record and list a task's LLM calls and their costs.
 
-    A job is the record of one LLM call or agent run that was made for a task.
+    Here, a job is the record of one LLM call or agent run. For the totals, use `tessera costs`. For the jobs
+    of a team, which are the tasks that a lead has delegated, use `tessera status`.
 
     \b
     Example:
@@ -87,7 +88,7 @@ def update(store: Tessera, emit: Any, job_id: str, **changes: Any) -> None:
 
 
 @jobs.command("list")
-@click.argument("task_id", metavar="TASK", required=False, type=options.TASK_ID)
+@click.argument("task_id", metavar="[TASK]", required=False, type=options.TASK_ID)
 @options.paged("job", "JOB_ID")
 @options.prints
 @options.takes_store

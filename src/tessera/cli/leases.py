@@ -72,6 +72,9 @@ def claim(
 ) -> None:
     """Lease the next task from one or more queues.
 
+    Use this to write your own worker. `tessera work` claims tasks, extends their leases and submits their
+    results for you.
+
     A lease is the exclusive right to work on a task until a deadline. The command prints the task and a
     fencing token, a number that identifies your lease. Pass that token to `heartbeat`, `submit`, `split`,
     `park` and `release`.
@@ -308,13 +311,13 @@ def park(store: Tessera, emit: Any, task_id: str, fencing_token: int, reason: st
 @options.prints
 @options.takes_store
 def resume(store: Tessera, emit: Any, task_id: str, input: Any, park: int | None) -> None:
-    """Provide the input that a paused (parked) task is waiting for.
+    """Give a waiting task the input that it asked for with `park`.
 
     INPUT is JSON, @FILE, or - for standard input. A task can ask for input several times. To avoid answering
     the wrong request, pass its number: --park 1 answers only the task's first request.
 
-    If you have a question's id instead, use `tessera answer`. To resume a queue, use
-    `tessera queues resume`.
+    This is a lower-level form of `tessera answer`, which answers every kind of question. To resume a queue,
+    use `tessera queues resume`.
 
     \b
     Example:

@@ -13,134 +13,161 @@ from typing import Any, Final
 
 import click
 
-from tessera.cli.command_table import STORE_SYNONYMS, TYPED_WORDS, Headings, Table, resolved
+from tessera.cli.command_table import STORE_SYNONYMS, TYPED_WORDS, Headings, Table, resolved, write_headings
 from tessera.cli.common import environment
 from tessera.core.errors import TesseraError
 from tessera.core.names import VERSION
 
-COMMANDS: Final[Headings] = {
-    "Team": {
+EVERYDAY: Final[Headings] = {
+    "Lead a team of coding agents": {
         "team": ("team.command", "Set up this repository, so that your agent can lead others."),
         "demo": ("workers.demo", "Watch simulated agents work on a sample repository."),
-        "message": ("message", "Read what agents told each other, and send them mail."),
+        "review": ("review", "Review agents' branches: approve, reject or request changes."),
+        "try": ("workers.steering", "Prepare a directory in which you can run a task's change."),
+        "open": ("workers.up", "Attach to a running agent, or reopen a task's conversation."),
+        "take-over": ("workers.steering", "Stop a task's agent, and finish its branch yourself."),
+        "mail": ("message:message", "Read what agents told each other, and send them mail."),
         "down": ("workers.up", "Stop this repository's agents."),
     },
-    "Tasks": {
-        "enqueue": ("tasks.enqueue", "Add a task, or a file of tasks. --to chooses the agent."),
-        "enqueue-batch": ("tasks.batches", "Like `enqueue --file`, for files that name their queues."),
-        "tasks": ("tasks.commands", "List, show, edit and cancel tasks."),
-        "search": ("tasks.search:find", "Search tasks, results, records and files."),
-        "tell": ("tasks.replies", "Correct or add to a task that is under way."),
-        "answer": ("tasks.replies", "Answer a task's question, approval or review."),
-        "retry": ("tasks.bulk:requeue_many", "Run failed or finished tasks again."),
-        "requeue": ("tasks.commands", "Lower-level `retry`: one task, and prints the new id."),
-        "rerun": ("tasks.steps", "Run any task again as a new task, optionally from a step."),
-        "cancel": ("tasks.commands", "Cancel a task and its unfinished child tasks."),
-        "results": ("tasks.results", "List or export the results of a queue."),
-        "questions": ("handover", "List and answer workers' questions, or ask one."),
-        "notes": ("handover", "Add and read notes on tasks and queues."),
+    "Have coding agents work through a list": {
+        "init": ("team.init", "Write `swarm.toml`, which configures the agents."),
+        "plan": ("workers.plan", "Have an agent break a goal down into a list of tasks."),
+        "up": ("workers.up", "Start the agents, and keep them running."),
     },
-    "Monitoring": {
+    "Run tasks": {
+        "enqueue": ("tasks.enqueue", "Add a task, or a file of tasks. --to chooses the agent."),
+        "work": ("workers.work", "Run a command or Python app for each task."),
+        "results": ("tasks.results", "List or export the results of a queue."),
+        "tasks": ("tasks.commands", "List, show, edit and cancel tasks."),
+        "answer": ("tasks.replies", "Answer a task's question, approval or review."),
+        "tell": ("tasks.replies", "Correct or add to a task that is under way."),
+        "retry": ("tasks.bulk:requeue_many", "Run failed or finished tasks again."),
+        "cancel": ("tasks.commands", "Cancel a task and its unfinished child tasks."),
+    },
+    "See what happened": {
         "status": ("monitoring.status", "Show what needs attention or is running."),
-        "top": ("monitoring.status", "Live `status`: watch workers, queues and failures."),
+        "top": ("monitoring.status", "Watch workers, queues and failures live."),
         "logs": ("tasks.logs", "Show a task's attempts, errors and result."),
-        "steps": ("tasks.steps", "Show the inputs, outputs and costs of a Python task's steps."),
-        "stream": ("tasks.steps", "Print what a Python task's steps emit, as it arrives."),
         "failures": ("tasks.search", "Show why tasks failed, grouped by error."),
+        "search": ("tasks.search:find", "Search tasks, results, records and files."),
         "costs": ("monitoring.commands", "Show LLM costs by queue, model and day."),
-        "workers": ("monitoring.commands", "Show busy and unresponsive workers."),
-        "stats": ("monitoring.statistics", "Show run times and failure rates by worker, queue or time."),
-        "counts": ("monitoring.commands", "Lower-level `status`: each queue's task counts."),
-        "health": ("monitoring.commands", "Lower-level `doctor`: a database check for probes."),
-        "events": ("monitoring.commands", "Read or follow the event log."),
         "alerts": ("monitoring.alerts", "Get notified of questions, failures and stalled queues."),
     },
-    "Queues": {
+    "Control when and how tasks run": {
         "queues": ("queues.commands", "Create, list, pause and resume queues."),
-        "pause": ("queues.commands:pause", "Pause a queue (undo with `unpause`)."),
-        "unpause": ("queues.commands:resume", "Resume a paused queue."),
-        "limits": ("queues.limits", "Set concurrency limits and rate limits."),
         "schedules": ("queues.schedules", "Schedule recurring tasks by cron or interval."),
+        "limits": ("queues.limits", "Set concurrency limits, rate limits and budgets."),
         "instructions": ("handover", "Set instructions for the workers of a queue."),
     },
-    "Coding agents": {
-        "init": ("team.init", "Lower-level `team`: only write `swarm.toml`."),
-        "plan": ("workers.plan", "Have an agent break a goal down into a list of tasks."),
-        "up": ("workers.up", "Start and supervise the coding agents in `swarm.toml`."),
-        "open": ("workers.up", "Attach to a running agent, or reopen a task's conversation."),
-        "redo": ("workers.steering", "Have an agent do a finished task again, with your comment."),
-        "take-over": ("workers.steering", "Stop a task's agent, and finish its branch yourself."),
-        "try": ("workers.steering", "Prepare a directory in which you can run a task's change."),
-        "review": ("review", "Review agents' branches: approve, reject or request changes."),
-        "accept": ("review", "Accept a coding task that changed nothing."),
-        "signing-key": (
-            "maintenance.provenance",
-            "Print the public key for checking Tessera's signed merges.",
-        ),
-        "land": ("workers.land", "Lower-level `up`: run only the merge queue."),
+    "Inspect Python pipelines": {
+        "steps": ("tasks.steps", "Show the inputs, outputs and costs of a task's steps."),
+        "stream": ("tasks.steps", "Print what a task's steps emit, as it arrives."),
+        "replay": ("workers.replay", "Check unfinished tasks against new code."),
     },
-    "Workers": {
-        "work": ("workers.work", "Run a command or Python app for each task."),
-        "replay": ("workers.replay", "Check unfinished Python tasks against new code."),
-        "claim": ("leases", "Take the next task and lease (reserve) it for a while."),
-        "heartbeat": ("leases", "Extend a task's lease and report progress."),
-        "heartbeat-batch": ("tasks.batches", "Extend the leases of many tasks."),
-        "read-lease": ("leases", "Read a claimed task's input in chunks, if it is large."),
-        "submit": ("leases", "Submit a task's result."),
-        "submit-batch": ("tasks.batches", "Submit the results of many tasks."),
-        "split": ("leases", "Split a task into up to 100 child tasks."),
-        "fan-out": ("leases", "Like `split`, but for up to 10,000 child tasks."),
-        "park": ("leases", "Suspend a task until someone answers its question."),
-        "resume": ("leases", "Answer a waiting task's question so that it continues."),
-        "release": ("leases", "Return a task to its queue without counting a failure."),
-        "jobs": ("jobs", "Record and list a task's LLM calls and their costs."),
-        "lite": ("lite", "Claim tasks with a verifiable proof."),
-        "wake": ("wake", "Wake idle agents when they have work or mail."),
-        "guide": ("guide", "Print a one-page guide to working on tasks, for agents."),
-    },
-    "Documents and files": {
+    "Share data between tasks": {
         "records": ("data.records", "Store versioned JSON documents by key."),
+        "objects": ("data.files", "Store versioned files by name."),
         "feeds": ("data.feeds", "Append JSON documents to named streams and follow them."),
-        "blobs": ("data.files", "Store and fetch files by their hash."),
-        "buckets": ("data.files", "Create and list the buckets that `objects` stores files in."),
-        "objects": ("data.files", "Store versioned files in buckets."),
-        "documents": ("data.search", "Search the text of all stored documents and files."),
         "reflex": ("data.search", "Save solutions to known problems, for agents to look up."),
     },
-    "Server and access": {
+    "Use a browser or several machines": {
         "serve": ("service", "Start the web UI and the HTTP API, and print a sign-in link."),
         "sign-in": ("access", "Print a link that signs you in to the web UI."),
-        "openapi": ("service", "Print the OpenAPI description of the HTTP API."),
-        "mcp": ("mcp.commands", "Lower-level `team`: give one program Tessera's tools."),
         "keys": ("access", "Issue, list and revoke API keys."),
-        "key-approvals": ("access", "Approve the creation of a high-risk API key."),
     },
-    "Maintenance": {
-        "doctor": ("maintenance.commands", "Diagnose problems with the store."),
-        "verify": ("maintenance.commands", "Verify the integrity of stored data or signed git commits."),
+    "Maintain the store": {
+        "doctor": ("maintenance.commands", "Diagnose problems, and list the upgrade steps that apply."),
         "backup": ("maintenance.commands", "Back up the store (but not mail) while it is in use."),
         "restore": ("maintenance.commands", "Restore a store from a backup."),
         "export": ("maintenance.transfer", "Export the store or some of its queues as JSON Lines."),
         "import": ("maintenance.transfer", "Import a file written by `export`."),
+        "retention": ("maintenance.retention", "Set how long data is kept, and delete old data."),
+        "verify": ("maintenance.commands", "Verify the integrity of stored data or signed git commits."),
+    },
+}
+# A command's summary or heading names the everyday command that most people want, if there is one.
+LOW_LEVEL: Final[Headings] = {
+    "Tasks and queues": {
+        "enqueue-batch": ("tasks.batches", "Add a file of tasks for several queues. See `enqueue`."),
+        "requeue": ("tasks.commands", "Retry one failed task, and print the new id. See `retry`."),
+        "rerun": ("tasks.steps", "Run a copy of a task, optionally from a step. See `retry`."),
+        "redo": ("workers.steering", "Give a finished coding task back to its agent. See `retry`."),
+        "resume": ("leases", "Give a waiting task the input it asked for. See `answer`."),
+        "questions": ("handover", "Ask or list questions; revoke permissions. See `answer`."),
+        "accept": ("review", "Accept a coding task that changed nothing. See `answer`."),
+        "notes": ("handover", "Add and read notes on tasks and queues. See `tell`."),
+        "pause": ("queues.commands:pause", "Pause a queue. See `queues pause`."),
+        "unpause": ("queues.commands:resume", "Resume a paused queue. See `queues resume`."),
+    },
+    "Detailed reports": {
+        "counts": ("monitoring.commands", "Count each queue's tasks by state. See `status`."),
+        "workers": ("monitoring.commands", "Show busy and unresponsive workers. See `status`."),
+        "stats": ("monitoring.statistics", "Show run times and failure rates. See `status`."),
+        "health": ("monitoring.commands", "Check the database, for scripts and probes. See `doctor`."),
+        "events": ("monitoring.commands", "Read or follow the event log of all tasks. See `logs`."),
+        "jobs": ("jobs", "Record and list a task's LLM calls. See `costs`."),
+    },
+    "Write your own worker (`work` does this for you)": {
+        "guide": ("guide", "Print a one-page guide to working on tasks, for agents."),
+        "claim": ("leases", "Take the next task and lease (reserve) it for a while."),
+        "heartbeat": ("leases", "Extend a task's lease and report progress."),
+        "read-lease": ("leases", "Read a claimed task's input in chunks, if it is large."),
+        "submit": ("leases", "Submit a task's result."),
+        "release": ("leases", "Return a task to its queue without counting a failure."),
+        "park": ("leases", "Suspend a task until someone answers its question."),
+        "split": ("leases", "Split a task into up to 100 child tasks."),
+        "fan-out": ("leases", "Like `split`, but for up to 10,000 child tasks."),
+        "heartbeat-batch": ("tasks.batches", "Like `heartbeat`, but for up to 100 tasks."),
+        "submit-batch": ("tasks.batches", "Like `submit`, but for up to 100 tasks."),
+    },
+    "Connect agents yourself (`team` and `up` do this for you)": {
+        "mcp": ("mcp.commands", "Give an agent MCP tools to claim, submit or delegate tasks."),
+        "wake": ("wake", "Wake idle agents when they have work or mail."),
+        "land": ("workers.land", "Test and merge the branches that agents have finished."),
+    },
+    "Files and documents": {
+        "buckets": ("data.files", "Create and list the buckets that hold files. See `objects`."),
+        "blobs": ("data.files", "Store and fetch files by their hash. See `objects`."),
+        "documents": ("data.search", "Search and read only records and files. See `search`."),
+    },
+    "Auditing and integration": {
+        "lite": ("lite", "Assign tasks so that outsiders can verify who got each."),
+        "signing-key": ("maintenance.provenance", "Print the public key that `verify` checks merges with."),
+        "key-approvals": ("access", "Approve an API key that may publish or deploy. See `keys`."),
+        "openapi": ("service", "Print the OpenAPI description of the HTTP API."),
+    },
+    "Rare operations on the store (start with `doctor`)": {
+        "upgrade-store": ("maintenance.commands", "Upgrade the store's tables to this version."),
         "migrate-store": (
             "maintenance.transfer",
             "Move a store between SQLite, PostgreSQL and Cloudflare D1.",
         ),
-        "upgrade-store": ("maintenance.commands", "Upgrade the store's tables to this version."),
-        "retention": ("maintenance.retention", "Set how long data is kept, and delete old data."),
-        "purge": ("maintenance.commands", "Clear the remains of deleted data in a SQLite file."),
         "reap": ("monitoring.commands", "Recover tasks whose leases expired, and apply timeouts."),
+        "purge": ("maintenance.commands", "Clear the remains of deleted data in a SQLite file."),
         "new-epoch": ("maintenance.commands", "Invalidate all leases. Run this after pg_restore or similar."),
     },
 }
+COMMANDS: Final[Headings] = EVERYDAY | LOW_LEVEL
+# The title, introduction and commands of each part of `tessera help --all`.
+PARTS: Final = (
+    (
+        "Everyday commands",
+        "If you are new to Tessera, start with `team`, or with `enqueue` and `work`.",
+        EVERYDAY,
+    ),
+    (
+        "Low-level commands",
+        'These are for scripts and special cases. "See" names the everyday command that most people want instead.',
+        LOW_LEVEL,
+    ),
+)
 # The commands that `tessera --help` lists. It must fit a terminal of 80 by 24.
 MAIN_COMMANDS: Final = {
     "Start here": ("team", "demo"),
     "Hand out work from a shell": ("enqueue", "work", "tell", "answer"),
-    "See what happened": ("status", "results", "logs", "message", "costs", "serve"),
+    "See what happened": ("status", "results", "logs", "mail", "costs", "serve"),
 }
 START_UP_OBJECTS: Final = 200_000  # allocated before the first garbage collection
-SHOWN_AS: Final = {"message": "mail"}
 EPILOG: Final = """\
 Example:  tessera team
           claude "Add CSV export, and have Codex review it."
@@ -210,9 +237,16 @@ class Commands(Table):
         for heading, names in MAIN_COMMANDS.items():
             formatter.write_heading(heading)
             for name in names:
-                formatter.write(f"  {SHOWN_AS.get(name, name):9}{self.rows[name][1]}\n")
+                formatter.write(f"  {name:9}{self.rows[name][1]}\n")
         formatter.write_paragraph()
         formatter.write(EPILOG)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the list of `tessera help --all`, with the low-level commands apart."""
+        for title, introduction, headings in PARTS:
+            formatter.write(f"\n{title}\n{'=' * len(title)}\n")
+            formatter.write_text(introduction)
+            write_headings(headings, formatter)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the options before the command, after replacing the synonyms of `--store`."""
@@ -273,7 +307,7 @@ def main(store: str | None) -> None:
 
 @click.command("help")
 @click.argument("words", metavar="[COMMAND [SUBCOMMAND]]", nargs=-1)
-@click.option("--all", "-a", "list_all", is_flag=True, help="List all commands by topic.")
+@click.option("--all", "-a", "list_all", is_flag=True, help="List all commands by purpose.")
 @click.pass_context
 def help_(ctx: click.Context, words: tuple[str, ...], list_all: bool) -> None:
     """Show help for a command, or list all commands.

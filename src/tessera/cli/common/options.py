@@ -128,9 +128,7 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
                 expanded = expand_params(store, options, TASK_ID)
                 if not expanded:
                     if error.detail == "the task does not exist":
-                        raise NotFound(
-                            f"{error.detail}: find its id with `tessera tasks find WORD`"
-                        ) from error
+                        raise NotFound(f"{error.detail}: find its id with `tessera search WORD`") from error
                     raise
                 body(store, *args, **options | expanded)
 
@@ -618,7 +616,9 @@ accept_failures = click.option(
     is_flag=True,
     help="Let changes land despite the tests that already fail, if no other test fails.",
 )
-keep_settings = click.option("--keep-settings", is_flag=True, help="Keep 0.8's unsafe values in swarm.toml.")
+keep_settings = click.option(
+    "--keep-settings", is_flag=True, help="Keep unsafe swarm.toml values that Tessera 0.8 wrote."
+)
 kinds = click.option(
     "--kind", "kinds", multiple=True, metavar="KIND", help="Claim only this kind of task. Repeatable."
 )

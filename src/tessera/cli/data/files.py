@@ -32,6 +32,8 @@ key = click.argument("key")
 def blobs() -> None:
     """Store and download files by their SHA-256 hash.
 
+    To store files by name and keep their versions, use `tessera objects`.
+
     \b
     Example:
       tessera blobs put report.pdf
@@ -111,6 +113,8 @@ def erase_blob(store: Tessera, emit: Any, sha256: str, **flags: bool) -> None:
 @click.group()
 def buckets() -> None:
     """Create and list buckets, which hold versioned files.
+
+    To store and download the files, use `tessera objects`.
 
     \b
     Example:

@@ -32,6 +32,9 @@ key = click.argument("key")
 def records() -> None:
     """Store and read versioned JSON documents by key.
 
+    The argument STORE names a record store: a collection of records, which its first record creates. It is
+    not the database, which --store selects.
+
     \b
     Example:
       tessera records put facts capital '{"of": "France", "is": "Paris"}'

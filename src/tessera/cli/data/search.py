@@ -39,7 +39,8 @@ home = click.option(
 def documents() -> None:
     """Search and read stored JSON documents and files.
 
-    These commands cover everything stored with `tessera records` and `tessera objects`.
+    These commands cover everything stored with `tessera records` and `tessera objects`. To also search tasks,
+    results and notes, use `tessera search`.
 
     `tessera nouns` is an alias. The JSON output and the API also call these documents "nouns".
 
@@ -118,7 +119,7 @@ def read(store: Tessera, emit: Any, ref: str, first: int, length: int, **selecto
 
 @click.group()
 def reflex() -> None:
-    """Save and look up reflexes (advice for known situations).
+    """Save solutions to known problems, for agents to look up.
 
     A reflex pairs a description of a situation with a JSON document that says what to do. Agents look up
     reflexes to reuse earlier solutions. Tessera never runs a reflex itself.

@@ -1,4 +1,4 @@
-"""The `tessera message` command group, for mail between agents. Each command's module is imported lazily."""
+"""The `tessera mail` command group, for mail between agents. Each command's module is imported lazily."""
 
 from __future__ import annotations
 
@@ -31,21 +31,22 @@ COMMANDS: Final[Headings] = {
 }
 
 
-@click.group(cls=Table, headings=COMMANDS)
+@click.group("mail", cls=Table, headings=COMMANDS)
 def message() -> None:
     """Send, read and verify mail between agents.
 
     Messages are stored as files in a directory called the catalog. Each sender keeps a verifiable ledger of
-    the messages it has sent. `tessera mail` is an alias. A joined agent's name can be shortened, as in
-    `codex-1`.
+    the messages it has sent. The name of an agent in your team can be shortened, as in `codex-1`.
+
+    `tessera message` is an alias.
 
     \b
     Example:
-      tessera message log
-      tessera message send codex-1 'Leave tax.py alone'
-      tessera message unread
-      tessera message agents add dev3.builder
-      tessera message agents add dev4.reviewer
-      tessera message send dev4.reviewer --as dev3.builder -m 'please look'
-      tessera message ls dev4.reviewer
+      tessera mail log
+      tessera mail send codex-1 'Leave tax.py alone'
+      tessera mail unread
+      tessera mail agents add dev3.builder
+      tessera mail agents add dev4.reviewer
+      tessera mail send dev4.reviewer --as dev3.builder -m 'please look'
+      tessera mail ls dev4.reviewer
     """

@@ -72,9 +72,9 @@ def send(
 ) -> None:
     """Send a message.
 
-    Unless you specify an agent to act as, the message is from you, `operator`. A joined agent's name can be
-    shortened, as in `codex-1`, and mail wakes it. TO can also be `all`, for each running agent that has
-    joined this repository's team. Agents that a lead has started take no mail: use `tessera tell` or
+    Unless you specify an agent to act as, the message is from you, `operator`. Mail wakes a team's agent that
+    runs in one of your terminals, and its name can be shortened, as in `codex-1`. TO can also be `all`, for
+    each such agent in this repository. Agents that a lead has started take no mail: use `tessera tell` or
     `tessera down`.
 
     Prints the message's filename once it is delivered and recorded in the sender's sent-message ledger. With
@@ -83,10 +83,10 @@ def send(
 
     \b
     Example:
-      tessera message send codex-1 'Leave tax.py alone'
-      tessera message send all 'Stop, and commit what you have'
-      tessera message send dev4.reviewer --as dev3.builder -m 'please look at pull 7'
-      git diff | tessera message send dev4.reviewer --subject 'the diff' --idempotency-key diff-7
+      tessera mail send codex-1 'Leave tax.py alone'
+      tessera mail send all 'Stop, and commit what you have'
+      tessera mail send dev4.reviewer --as dev3.builder -m 'please look at pull 7'
+      git diff | tessera mail send dev4.reviewer --subject 'the diff' --idempotency-key diff-7
     """
     from tessera.cli.message import team
     from tessera.team.joined import mail_recipients
@@ -131,7 +131,7 @@ def reply(
 
     \b
     Example:
-      tessera message reply 1786550000123-abc123.md --as dev4.reviewer -m 'looks fine' --wake
+      tessera mail reply 1786550000123-abc123.md --as dev4.reviewer -m 'looks fine' --wake
     """
     from tessera.cli.message import team
 
@@ -180,8 +180,8 @@ def sent(
 
     \b
     Example:
-      tessera message sent dev3.builder
-      tessera message sent --id 0199b8f4-8d3a-7c21-9a44-6f85b7320ea1 --json --include-body
+      tessera mail sent dev3.builder
+      tessera mail sent --id 0199b8f4-8d3a-7c21-9a44-6f85b7320ea1 --json --include-body
     """
     if address is None and id_ is None and options.optional_actor(as_) is None:
         from tessera.cli.message import team
@@ -213,7 +213,7 @@ def _recipient_id(mail: Mail, sender: str, to: str) -> str:
             return mail.find(address).agent.known_id
         hint = f"it is the address of {mail.find(to).agent.known_id}"
     except (NotFound, AmbiguousAgent):
-        click.echo(f"warning: no agent has the id {to!r}: see `tessera message agents list`", err=True)
+        click.echo(f"warning: no agent has the id {to!r}: see `tessera mail agents list`", err=True)
         return to
     raise click.UsageError(f"--to takes a recipient's id, not {to!r}: {hint}")
 
@@ -252,9 +252,9 @@ def ls(
 
     \b
     Example:
-      tessera message ls dev4.reviewer
-      tessera message ls --as dev4.reviewer --archive --json
-      tessera message ls dev3.builder --from dev4.reviewer --wait 600
+      tessera mail ls dev4.reviewer
+      tessera mail ls --as dev4.reviewer --archive --json
+      tessera mail ls dev3.builder --from dev4.reviewer --wait 600
     """
     if address is None and id_ is None and options.optional_actor(as_) is None:
         raise click.UsageError(
@@ -302,7 +302,7 @@ def read(
 
     \b
     Example:
-      tessera message read dev4.reviewer 1786550000123-abc123.md
+      tessera mail read dev4.reviewer 1786550000123-abc123.md
     """
     message = mail.read(*options.subject_and_file(names, id_, as_), archive=archive)
     if raw:
@@ -323,7 +323,7 @@ def archive(mail: Mail, emit: Any, names: tuple[str, ...], id_: str | None, as_:
 
     \b
     Example:
-      tessera message archive 1786550000123-abc123.md --as dev4.reviewer
+      tessera mail archive 1786550000123-abc123.md --as dev4.reviewer
     """
     from tessera.cli.message.wake import withdraw
 
@@ -345,11 +345,11 @@ def thread(
     """Show the conversation that a message belongs to.
 
     Searches the inbox and archive of every agent, so FILENAME is enough. To read all of an agent's
-    conversations, use `tessera message log`.
+    conversations, use `tessera mail log`.
 
     \b
     Example:
-      tessera message thread dev4.reviewer 1786550000123-abc123.md --tree
+      tessera mail thread dev4.reviewer 1786550000123-abc123.md --tree
     """
     if len(names) == 1 and id_ is None and not options.optional_actor(as_) and naming.is_filename(names[0]):
         conversation = threads.gather(mail.catalog, names[0])

@@ -1,4 +1,4 @@
-"""The `tessera message` subcommands `verify`, `abandon`, `agents` and `migrate-ids`.
+"""The `tessera mail` subcommands `verify`, `abandon`, `agents` and `migrate-ids`.
 
 Each agent has a ledger: a verifiable record of the mail that it has sent. The address book calls an agent's
 entry a subject.
@@ -26,7 +26,7 @@ def _warn_about(foreign: list[str]) -> None:
     for address in foreign:
         click.echo(
             f"warning: skipped {address}, because Tessera does not read st2's agent.kdl: run "
-            f"`tessera message agents add {address} --id ID` with the agent's id in st2",
+            f"`tessera mail agents add {address} --id ID` with the agent's id in st2",
             err=True,
         )
 
@@ -42,8 +42,8 @@ def verify(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
 
     \b
     Example:
-      tessera message verify
-      tessera message verify dev3.builder --json
+      tessera mail verify
+      tessera mail verify dev3.builder --json
     """
     chosen = None
     total = 1
@@ -77,7 +77,7 @@ def abandon(mail: Mail, emit: Any, as_: str | None, yes: bool) -> None:
 
     \b
     Example:
-      tessera message abandon --as dev3.builder --yes
+      tessera mail abandon --as dev3.builder --yes
     """
     sender = options.actor(as_)
     if not yes:
@@ -98,7 +98,7 @@ def migrate_ids(mail: Mail, emit: Any) -> None:
 
     \b
     Example:
-      tessera message migrate-ids
+      tessera mail migrate-ids
     """
     changed = [entry.agent for entry in mail.migrate_ids()]
     lines = [views.agent_line(agent) for agent in changed]
@@ -111,7 +111,7 @@ def agents() -> None:
 
     \b
     Example:
-      tessera message agents add dev3.builder --name 'The builder'
+      tessera mail agents add dev3.builder --name 'The builder'
     """
 
 
@@ -125,7 +125,7 @@ def add(mail: Mail, emit: Any, bus_address: str, name: str | None, id: str | Non
 
     \b
     Example:
-      tessera message agents add dev3.builder --name 'The builder'
+      tessera mail agents add dev3.builder --name 'The builder'
     """
     agent = mail.add_agent(bus_address, name=name, id=id).agent
     emit(agent, agent.known_id)
@@ -140,7 +140,7 @@ def list_(mail: Mail, emit: Any) -> None:
 
     \b
     Example:
-      tessera message agents list --json
+      tessera mail agents list --json
     """
     book = mail.agents()
     _warn_about(book.foreign)
@@ -163,7 +163,7 @@ def show(mail: Mail, emit: Any, address: str | None, id_: str | None, as_: str |
 
     \b
     Example:
-      tessera message agents show dev3.builder
+      tessera mail agents show dev3.builder
     """
     entry = mail.find(options.subject(address, id_, as_))
     emit(entry.agent, views.agent_details(entry))
@@ -181,7 +181,7 @@ def move(mail: Mail, emit: Any, address: str, bus_address: str) -> None:
 
     \b
     Example:
-      tessera message agents move dev3.builder dev3.ci.builder
+      tessera mail agents move dev3.builder dev3.ci.builder
     """
     agent = mail.move_agent(address, bus_address).agent
     emit(agent, views.agent_line(agent))
@@ -198,7 +198,7 @@ def retire(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
 
     \b
     Example:
-      tessera message agents retire dev3.builder
+      tessera mail agents retire dev3.builder
     """
     if (address is None) == (id_ is None):
         raise click.UsageError("pass exactly one of ADDRESS and --id", click.get_current_context())

@@ -1,4 +1,4 @@
-"""Options and output helpers shared by the `tessera message` commands.
+"""Options and output helpers shared by the `tessera mail` commands.
 
 The catalog is the directory that holds all mailboxes. A command's actor is the agent that runs it, and its
 subject is the agent whose mail it reads, by default the actor.

@@ -31,12 +31,12 @@ def unread(mail: Mail, emit: Any, as_: str | None) -> None:
     """Print your own unread mail, and archive it.
 
     Unless you specify an agent to act as, your address is `operator`. To list what you have read, run
-    `tessera message ls operator --archive`.
+    `tessera mail ls operator --archive`.
 
     \b
     Example:
-      tessera message unread
-      tessera message unread --as dev4.reviewer
+      tessera mail unread
+      tessera mail unread --as dev4.reviewer
     """
     agent = options.optional_actor(as_)
     if agent is None:
@@ -66,8 +66,8 @@ def log(mail: Mail, emit: Any, address: str | None, limit: int) -> None:
 
     \b
     Example:
-      tessera message log
-      tessera message log claude-2
+      tessera mail log
+      tessera mail log claude-2
     """
     names = {mail.shown(address)} if address else {agent.name for agent in agent_names.of_team().known}
     newest = (

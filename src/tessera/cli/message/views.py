@@ -1,4 +1,4 @@
-"""Text output of the `tessera message` commands.
+"""Text output of the `tessera mail` commands.
 
 Keep the wording stable: other tools that use the same mailbox files print the same text.
 """
@@ -148,7 +148,7 @@ def agent_details(subject: address_book.Subject) -> str:
     """Format an agent's details, one field per line."""
     agent = subject.agent
     fields = {
-        "id": agent.id or "(none yet: run tessera message migrate-ids)",
+        "id": agent.id or "(none yet: run tessera mail migrate-ids)",
         "address": agent.bus_address or "(retired)",
         "name": agent.name,
         "identity": agent.legacy_identity,

@@ -47,6 +47,7 @@ def announce(mail: Mail, recipient: str, filename: str) -> None:
             provenance="message",
             target_repo=endpoint["repos"][0],
             endpoint_id=endpoint["endpoint_id"],
+            # The recipient's permission rules may allow only the name `message`, which st2 also uses.
             body=f"Mail from {message.from_}{subject}. "
             f"Read it with: tessera message read {address} {filename} {catalog_flag}\n"
             f"To answer it: tessera message reply {filename} --as {address} {catalog_flag} --wake -m TEXT",

@@ -34,7 +34,7 @@ def takes_file(command: Command) -> Command:
 
 @click.group()
 def alerts() -> None:
-    """Manage alerts for questions, dead tasks and stalled queues.
+    """Manage alerts for questions, failed tasks and stalled queues.
 
     Notifications are sent by `tessera serve --alerts FILE`. For an example rules file, see
     docs/guides/alerts.md in Tessera's repository.

@@ -80,12 +80,14 @@ def health(store: Tessera, emit: Any) -> None:
 
 
 @click.command()
-@options.paged("seq", "N", EVENTS_PAGE_MAX)
+@options.paged("event", "N", EVENTS_PAGE_MAX)
 @click.option("--follow", "-f", is_flag=True, help="Keep printing new events until Ctrl-C.")
 @options.prints
 @options.takes_store
 def events(store: Tessera, emit: Any, after: int, limit: int, follow: bool) -> None:
     """Print a page of the event log, or follow new events.
+
+    For the history of one task, use `tessera logs`.
 
     \b
     Example:
@@ -138,8 +140,9 @@ def reap(store: Tessera, emit: Any) -> None:
 def workers(store: Tessera, emit: Any) -> None:
     """Show which tasks each worker is running.
 
-    A worker whose lease expired in the last hour is listed too, because it may have crashed. To see idle
-    workers and each worker's speed, use `tessera stats`.
+    A worker whose lease expired in the last hour is listed too, because it may have crashed. `tessera status`
+    reports such workers, along with other problems. To see idle workers and each worker's speed, use `tessera
+    stats`.
 
     \b
     Example:

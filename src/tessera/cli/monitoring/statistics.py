@@ -52,7 +52,8 @@ _ATTEMPTS: Final = "done, errors, expired, failed, run median, run p95, wait med
 def stats(store: Tessera, emit: Any, by: str, since: str | None, order: str | None, **filters: Any) -> None:
     """Show throughput, failures, run time, waiting time and cost by worker, queue, model or time.
 
-    The slowest worker comes first. Medians and 95th percentiles (p95) are within 4.5% of the true values.
+    The slowest worker comes first. Medians and 95th percentiles (p95) are within 4.5% of the true values. To
+    see what needs attention now, use `tessera status`.
 
     \b
     Example:

@@ -26,9 +26,9 @@ if TYPE_CHECKING:
 def status(store: Tessera, emit: Any) -> None:
     """Show what needs attention or is running.
 
-    Lists open questions, failures, doubts, expiring API keys, unresponsive workers, and stalled or paused
-    queues, each with the command that deals with it. Also lists the agents that have joined a queue, for whom
-    tasks wait, your unread mail, and results that have not reached their senders. Use `tessera top` for a
+    Lists open questions, failures, expiring API keys, unresponsive workers, and stalled or paused queues,
+    each with the command that deals with it. Also lists the team's jobs, the agents in your terminals, your
+    unread mail, and results that have not reached the agents that asked for them. Use `tessera top` for a
     live view.
 
     In a team's repository, it begins with the report of the latest `tessera up`, checked against git.
@@ -63,7 +63,7 @@ def top(store: Tessera) -> None:
     \b
     Example:
       tessera top
-      tessera top --store http://127.0.0.1:8000
+      tessera top --store http://127.0.0.1:8787
     """
     from tessera.cli.common import text_layout
     from tessera.cli.monitoring.dashboard import read_dashboard

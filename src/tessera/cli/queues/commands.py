@@ -91,12 +91,12 @@ def pause(store: Tessera, emit: Any, name: str) -> None:
 
     Running tasks continue, and you can still enqueue tasks. Undo with `tessera queues resume`.
 
-    `tessera queues pause` is an alias of `tessera pause`.
+    `tessera pause` is an alias of `tessera queues pause`.
 
     \b
     Example:
-      tessera pause builds
       tessera queues pause builds
+      tessera pause builds
     """
     _report_state(emit, store.pause_queue(name))
     options.hint(f"Running tasks continue. Resume the queue: tessera queues resume {name}")
@@ -109,12 +109,12 @@ def pause(store: Tessera, emit: Any, name: str) -> None:
 def resume(store: Tessera, emit: Any, name: str) -> None:
     """Resume a paused queue.
 
-    `tessera queues resume` is an alias of `tessera unpause`.
+    `tessera unpause` is an alias of `tessera queues resume`.
 
     \b
     Example:
-      tessera unpause builds
       tessera queues resume builds
+      tessera unpause builds
     """
     from tessera.monitoring.attention import timed_pause
 
@@ -131,7 +131,8 @@ def resume(store: Tessera, emit: Any, name: str) -> None:
 def remove(store: Tessera, emit: Any, name: str, **flags: bool) -> None:
     """Permanently remove a queue that has no tasks or schedules.
 
-    Its notes, settings and dead ends go with it. The ids and receipts of its former tasks stay.
+    Its notes, settings and records of failed tasks are removed too. The ids and receipts of its former tasks
+    stay.
 
     \b
     Example:

@@ -91,8 +91,9 @@ def doubts(
 ) -> None:
     """List or dismiss the doubts about tasks.
 
-    A doubt is a reason to check a durable task's result or cost, which version 0.7 or 0.8 has stored.
-    Dismissing it removes it from `tessera status` and the web UI's overview. `tessera logs` still shows it.
+    A doubt is a stored warning that a Python task's result or cost may be wrong. Only tasks that ran under
+    Tessera 0.7 or 0.8 have them. Dismissing it removes it from `tessera status` and the web UI's overview.
+    `tessera logs` still shows it.
 
     \b
     Example:

@@ -54,6 +54,8 @@ def enqueue_batch(
 ) -> None:
     """Add tasks from a JSON, CSV or .xlsx file or a plan, and print their ids in order.
 
+    Use this for a file that sets each task's queue or other fields. Otherwise, use `tessera enqueue --file`.
+
     FILE (or @FILE, or - for standard input) contains JSON objects, one after another or in an array. It can
     also be a sheet with one task per row. Up to 1,000 tasks are stored atomically. Larger files are stored
     in batches.

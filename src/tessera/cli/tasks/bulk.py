@@ -105,7 +105,7 @@ def requeue_many(
     Each retry is a new task with a new id, which replaces the failed task. In a terminal, the command asks
     for confirmation unless you name tasks.
 
-    If a durable task ran steps after its failure, such as one that marks a job as failed, a plain retry
+    If a Python task ran steps after its failure, such as one that marks a job as failed, a plain retry
     replays the failure. The command lists those steps first, also with --dry-run. --from-failure discards
     them and keeps the earlier work; in a terminal, it asks for confirmation.
 
@@ -254,8 +254,8 @@ def cancel_many(store: Tessera, emit: Any, reason: str | None, is_all: bool, **s
 def dismiss(store: Tessera, emit: Any, **selection: Any) -> None:
     """Mark failed tasks as needing no attention.
 
-    The tasks stay failed, but `tessera tasks failures` no longer lists them. In a terminal, the
-    command asks for confirmation unless you name tasks.
+    The tasks stay failed, but `tessera failures` and `tessera status` omit them. In a terminal, the command
+    asks for confirmation unless you name tasks.
 
     \b
     Example:

@@ -78,7 +78,7 @@ def list_(store: Tessera, emit: Any, **filters: Any) -> None:
     if filters["state"] == "waiting" and any(
         queue.suspended for name, queue in store.health().queues.items() if filters["queue"] in (None, name)
     ):
-        options.hint("Some waiting tasks are missing. See all: tessera tasks find --state waiting --as-shown")
+        options.hint("Some waiting tasks are missing. See all: tessera search --state waiting --as-shown")
 
 
 @tasks.command()
@@ -272,7 +272,7 @@ def send(store: Tessera, emit: Any, task_id: str, value: Any, mailbox: str, key:
     """Send a message to a Python task.
 
     The task gets it from `context.receive`. VALUE is JSON, @FILE, or - for standard input. Other text is sent
-    as a string.
+    as a string. `tessera tell` sends text to any kind of task.
 
     \b
     Example:

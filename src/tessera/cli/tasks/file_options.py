@@ -71,8 +71,8 @@ file_options = options.combined(
     click.option(
         "--format",
         metavar="NAME",
-        help="`records` for a task per row or object, `lines` for a task per line, or a plan format such as "
-        "checklist or jira. Default: detected.",
+        help="`records` for a task per row or object, `sheet` to also match rows with their answers, `lines` "
+        "for a task per line, or a plan format such as checklist or jira. Default: detected.",
     ),
     source_options,
     click.option("--dry-run", is_flag=True, help="Print the file's tasks without storing them."),

@@ -47,9 +47,7 @@ filter_options = options.combined(
     click.option(
         "--text", metavar="WORDS", help="Only tasks with these words in the input, output or error."
     ),
-    click.option(
-        "--cause", metavar="ID", help="Only tasks with this cause id from `tessera tasks failures`."
-    ),
+    click.option("--cause", metavar="ID", help="Only tasks with this cause id from `tessera failures`."),
     click.option("--min-priority", type=int, metavar="N", help="Only tasks with at least this priority."),
     click.option("--max-priority", type=int, metavar="N", help="Only tasks with at most this priority."),
     click.option(
@@ -111,9 +109,9 @@ def find(
 ) -> None:
     """Search tasks, results, records and files.
 
-    Shows the best matches for words, a question or an error, among results, records, files, reflexes, dead
-    ends, notes and feed items. Then it lists the other tasks that have every WORD in their input, output,
-    error or notes, ignoring case.
+    Shows the best matches for words, a question or an error, among results, records, files, saved solutions,
+    earlier failures, notes and feed items. Then it lists the other tasks that have every WORD in their input,
+    output, error or notes, ignoring case.
 
     With a filter, --count or --json, it lists only tasks. For the best matches as JSON, add --ranked.
 
@@ -282,7 +280,9 @@ def _explain_matches(matches: models.SearchHits) -> None:
     elif all(hit.score < _CLOSE_SCORE_MIN for hit in matches.hits):
         options.hint("Nothing matches closely. Each hit has only some of the words.")
     if not matches.store_searched:
-        options.hint("Stored data and dead ends were not searched: the API key lacks the `store` scope.")
+        options.hint(
+            "Stored data and earlier failures were not searched: the API key lacks the `store` scope."
+        )
 
 
 @view

@@ -52,8 +52,8 @@ def steps(store: Tessera, emit: Any, task_id: str, with_internal: bool, step: st
     """Show a task's steps, with their inputs, outputs, durations and costs.
 
     A step is a call inside a Python task function whose result is recorded, so that a retry does not repeat
-    the call. A step is marked as inherited if it was copied from an earlier task by `tessera retry` or
-    `tessera retry --from-step`. The workflow's total includes the task's retries and children.
+    the call. A step is marked as inherited if it was copied from an earlier task by `tessera retry`. The
+    workflow's total includes the task's retries and children.
 
     \b
     Example:
@@ -121,6 +121,8 @@ def stream(store: Tessera, emit: Any, task_id: str, after: str | None, **choices
 @options.takes_store
 def rerun(store: Tessera, emit: Any, task_id: str, from_step: str | None) -> None:
     """Run a task again as a new task, and print the new task's id.
+
+    This is a lower-level form of `tessera retry --copy`.
 
     The task may be in any state, and does not change. The new task has the same input, and repeats every
     step with its side effects, unless you use --from-step. To replace a failed task in its workflow, use

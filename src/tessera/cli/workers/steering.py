@@ -41,6 +41,8 @@ def person() -> str:
 def redo(store: Tessera, task_id: str, comment: str) -> None:
     """Have an agent do a finished task again, with your comment.
 
+    This is a lower-level form of `tessera retry TASK -m COMMENT`.
+
     If the work has not landed, the agent continues from its branch. Otherwise it starts from the target
     branch. To undo landed work, run `git revert` first.
 

@@ -75,10 +75,10 @@ def up(
     line, a planning tool's file or directory, or an issue tracker's export. Tasks start in the plan's order,
     and a finished task runs again only with --rerun. Add more tasks with `tessera enqueue`.
 
-    In a terminal, a new or changed plan is shown first. One key starts it, runs it in order, drops the queued
-    items that have left the file, or quits. Without a key, it starts after 30 seconds.
+    In a terminal, a new or changed plan is shown first. Press a key to start it, run it in order, drop the
+    queued items that are not in the file, or quit. Otherwise, it starts after 30 seconds.
 
-    If you edit the plan while the agents run, the difference is shown, and one key or --apply applies it.
+    If you edit the plan while the agents run, the difference is shown, and a key press or --apply applies it.
     That also cancels the tasks of removed items.
 
     \b

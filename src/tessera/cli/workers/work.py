@@ -312,10 +312,10 @@ def work(
 ) -> None:
     """Run a Python app, a command or an agent for each task in a queue.
 
-    A command reads a task on stdin and prints the result: words for words, and JSON for JSON input. A
-    non-zero exit code fails the attempt, with the end of stderr as the error. The command also gets
-    TESSERA_STORE, TESSERA_TASK_ID, TESSERA_FENCING_TOKEN, TESSERA_QUEUE, TESSERA_KIND, TESSERA_WORKER,
-    TESSERA_ATTEMPT and TESSERA_LEASE_FILE (the lease as JSON).
+    A command reads the task's text or JSON input on stdin, and prints the result. A non-zero exit code fails
+    the attempt, with the end of stderr as the error. The command also gets TESSERA_STORE, TESSERA_TASK_ID,
+    TESSERA_FENCING_TOKEN, TESSERA_QUEUE, TESSERA_KIND, TESSERA_WORKER, TESSERA_ATTEMPT and TESSERA_LEASE_FILE
+    (the lease as JSON).
 
     MODULE:APP or FILE.py:APP runs a `tessera.App`, by default on its own store.
 
