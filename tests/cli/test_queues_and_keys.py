@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 
 from tessera import TesseraError
+from tests.cli.hints import suggested
+from tests.server.running import serving
 
 
 def test_define_has_an_option_for_every_setting(cli) -> None:
@@ -190,6 +192,18 @@ def test_issue_says_that_other_queues_are_public(cli, flags) -> None:
     assert "tessera serve --no-public-status" in issued.stderr
     assert "public" not in issued.stdout
     assert "public" not in cli("keys", "issue", *flags).stderr
+
+
+@pytest.mark.costly
+def test_a_key_for_one_queue_is_told_how_to_cancel(cli, store, enqueue, tmp_path) -> None:
+    task_id = enqueue()
+    with serving(tmp_path) as service:
+        url = f"http://127.0.0.1:{service.port}"
+        cli.env |= {"TESSERA_STORE": url, "TESSERA_KEY": service.key(queues=["q"])}
+        [hint] = suggested(cli("tasks", "cancel", task_id, code=1).stderr)
+        cli(*hint)
+
+    assert store.task(task_id).state == "cancelled"
 
 
 def test_issue_warns_of_a_missing_queue(cli, store) -> None:

@@ -157,7 +157,7 @@ PARTS: Final = (
     ),
     (
         "Low-level commands",
-        'These are for scripts and special cases. "See" names the everyday command that most people want instead.',
+        'These are for scripts and special cases. "See" names the command that most people want instead.',
         LOW_LEVEL,
     ),
 )

@@ -19,7 +19,7 @@ TOPIC_COMMANDS = {
     "review show", "questions always", "questions revoke", "instructions", "wake", "lite",
     "upgrade-store", "purge", "queues", "schedules", "limits", "top", "steps", "alerts", "try",
     "doctor", "plan", "down", "open", "keys", "search", "mcp", "tasks", "retry", "records", "init", "up",
-    "failures",
+    "failures", "cancel",
 }  # fmt: skip
 TAUGHT = TOPIC_COMMANDS.union(*MAIN_COMMANDS.values())
 REPLACED = {"tasks send", "tasks requeue"}  # subcommands of a taught group
@@ -34,7 +34,6 @@ SOURCE_EXCEPTIONS = {
     "team/setup/mcp_config.py": {"accept", "resume", "review"},
     # The next step after a low-level command.
     "cli/lite/claims.py": {"submit"},
-    "cli/tasks/commands.py": {"cancel"},
     "cli/tasks/views.py": {"heartbeat", "submit"},
     "data/files/objects.py": {"buckets"},
     # Only these commands page through a history that is too long for `logs`.

@@ -26,7 +26,7 @@ from tessera.cli.tasks import next_steps, retries
 from tessera.cli.tasks.next_steps import hint_at_children
 from tessera.cli.tasks.search import filter_options, worker_named
 from tessera.core import text_tasks
-from tessera.core.errors import NotFound
+from tessera.core.errors import NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX, TASKS_PER_CHANGE_MAX
 from tessera.core.paging import all_items, all_pages
 from tessera.core.text.safe_text import visible
@@ -241,8 +241,13 @@ def cancel_many(store: Tessera, emit: Any, reason: str | None, is_all: bool, **s
         everything = command("tasks", "cancel", "--all")
         raise click.UsageError(f"name tasks or give a filter. To cancel every task: {everything}")
     canceller = Canceller(store, DEFAULT_REASON if reason is None else reason)
-    continued = {} if selection["task_ids"] or selection["state"] else canceller.continued_tasks()
-    _change(store, emit, "cancel", canceller.cancel_many, UNFINISHED, continued=continued, **selection)
+    task_ids = selection["task_ids"]
+    try:
+        continued = {} if task_ids or selection["state"] else canceller.continued_tasks()
+        _change(store, emit, "cancel", canceller.cancel_many, UNFINISHED, continued=continued, **selection)
+    except ScopeDenied as error:
+        single = command("cancel", task_ids[0] if task_ids else "TASK")
+        raise ScopeDenied(f"{error.detail}\nA key for the queue can cancel one task: {single}") from error
     if canceller.may_land:
         raise click.exceptions.Exit(1)
 
