@@ -321,13 +321,13 @@ def test_the_diff_is_what_would_land(project: Project, workers: Workers, cli: In
         "image": (0, 0, ["new file", "binary, content not shown"]),
         "link": (1, 1, ["mode changed from 100644 (file) to 120000 (symbolic link)"]),
         "new\nname": (0, 0, ["renamed from old name"]),
-        "noise": (1_500, 0, ["new file", "too large, content not shown"]),
+        "noise": (1_500, 0, ["new file", "content not shown"]),
         "tool": (0, 0, ["mode changed from 100644 (file) to 100755 (executable)"]),
         "tricky": (2, 0, ["new file"]),
         "unlanded.txt": (1, 0, ["new file"]),
     }
     assert [subject.partition(" ")[2] for subject in review.includes] == ["Do unlanded"]
-    assert "This diff is truncated: the changes to 1 of 8 files are not shown." in shown
+    assert f" 1500 +{noise.read_text()[-80:]}" in shown
     assert "=== new\\nname" in shown
     assert json.loads(cli.run("review", "show", "last", "--json"))["is_truncated"]
 
@@ -443,7 +443,7 @@ def test_a_person_is_asked_only_about_work_that_passes(project, workers, cli, tm
     (asked,) = project.store.questions(open=True).questions
     for text in (asked.question, cli.run("review", "show", "one")):
         for fact in (
-            "Author: sh",
+            "Author: worker",
             "Check: `test ! -e broken",
             "` passed",
             "Reviewer: sh approved",

@@ -26,7 +26,14 @@ FILES = (
     diffs.File("src/parser.py", added=3, removed=1, patch=_PATCH),
     diffs.File("docs/<b>logo.png", old_mode="000000", is_binary=True),
     diffs.File("bin/convert", old_path="convert.sh", new_mode="100755"),
-    diffs.File("uv.lock", added=900, removed=4, is_omitted=True),
+    diffs.File(
+        "uv.lock",
+        added=900,
+        removed=4,
+        patch="@@ -1,4 +1,900 @@\n"
+        + "-a\n" * 4
+        + "+pinned = 1  # this file is too long to be shown at once\n" * 900,
+    ),
 )
 _CHANGES = (
     diffs.File(
@@ -43,7 +50,7 @@ SECOND_ROUND = {
 
 
 def park_for_review(
-    store: Tessera, queue: str, task_id: str, author: Tessera | None = None, **fields: Any
+    store: Tessera, queue: str, task_id: str, author: Tessera | None = None, output: Any = None, **fields: Any
 ) -> str:
     """Complete a task as `author`, park its landing for a review, and return the question's id."""
     landings, landing = f"{queue}.landing", f"land:{task_id}"
@@ -52,7 +59,7 @@ def park_for_review(
     store.enqueue(queue=queue, kind="code", brief={}, task_id=task_id, title="Fix the parser")
     lease = (author or store).claim(queue, "claude-1")
     assert lease is not None
-    (author or store).submit(task_id, lease.fencing_token, {"commit": COMMIT}, task_id)
+    (author or store).submit(task_id, lease.fencing_token, output or {"commit": COMMIT}, task_id)
     store.enqueue(queue=landings, kind="land", brief={"task": task_id}, task_id=landing)
     lease = store.claim(landings, "lander")
     assert lease is not None
@@ -71,8 +78,8 @@ def park_for_review(
             "approve", "The fix is correct.", (Comment("src/parser.py", 11, "A test would help."),)
         ),
         was_asked=True,
-        **fields,
     )
+    review = msgspec.structs.replace(review, **fields)
     store.heartbeat(landing, lease.fencing_token, checkpoint={CHECKPOINT_KEY: msgspec.to_builtins(review)})
     store.park(
         landing,

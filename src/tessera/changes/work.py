@@ -7,17 +7,20 @@ import re
 from typing import Final
 
 from msgspec import Raw, Struct
+from msgspec.structs import replace
 
 from tessera.changes.reviews.diffs import Diff, File
 from tessera.core.documents import lenient
 
-DIFF_CHARS_SHOWN: Final = 80_000
 _SECTION: Final = re.compile(r"(?:\A|(?<=\n))diff --git ([^\n]*)\n")
 _FIELD: Final = re.compile(
     r"^(rename from|rename to|old mode|new mode|new file mode|deleted file mode|index|Binary files) (.*)$",
     re.MULTILINE,
 )
 _TRUNCATED: Final = re.compile(r"\n\[truncated: [^\n]*\]\Z")
+_TOTALS: Final = re.compile(
+    r"(\d[\d,]{0,15}) files?, \+(\d[\d,]{0,15}) -(\d[\d,]{0,15})\]\Z"
+)  # ends that notice
 _PLAIN_MODE = "100644"
 _NO_MODE = "000000"
 
@@ -28,17 +31,22 @@ class _Output(Struct, frozen=True):
     commit: str = ""
     base: str = ""
     diff: str = ""
+    files: tuple[str, ...] = ()
+    file_count: int = 0  # only if `files` is truncated
 
 
 class Work(Struct, frozen=True):
-    """An agent's final message and its code changes. `is_cut` is true if the stored diff was truncated."""
+    """An agent's final message and its code changes.
+
+    `has_totals` is false if the stored diff is truncated, and the output does not say how many lines change.
+    """
 
     answer: str
     branch: str | None
     commit: str
     base: str
     diff: Diff
-    is_cut: bool
+    has_totals: bool = True
 
 
 def work_in(output: Raw | bytes | None) -> Work | None:
@@ -52,10 +60,32 @@ def work_in(output: Raw | bytes | None) -> Work | None:
     patch, cuts = _TRUNCATED.subn("", fields.diff)
     # The parts alternate: the two file names from a section's first line, then the rest of that section.
     parts = _SECTION.split(patch)[1:]
-    files = tuple(_file(names, body) for names, body in zip(parts[::2], parts[1::2], strict=True))
-    diff = Diff(files, len(files), sum(file.added for file in files), sum(file.removed for file in files))
-    return Work(
-        fields.answer, fields.branch, fields.commit, fields.base, diff.limited(DIFF_CHARS_SHOWN), cuts > 0
+    files: list[File] = []
+    for names, body in zip(parts[::2], parts[1::2], strict=True):
+        file = _file(names, body)
+        files.append(_joined(files.pop(), file) if files and files[-1].path == file.path else file)
+    work = Work(fields.answer, fields.branch, fields.commit, fields.base, Diff.of(files))
+    return _with_cut_files(work, fields) if cuts else work
+
+
+def _with_cut_files(work: Work, fields: _Output) -> Work:
+    """Add the files that a truncated diff lacks, and replace the totals, which count only what is left."""
+    complete = work.diff.files[:-1]
+    known = {path for file in complete for path in (file.path, file.old_path)}
+    paths = fields.files or [file.path for file in work.diff.files]
+    files = (*complete, *(File(path, is_omitted=True) for path in paths if path not in known))
+    totals = _TOTALS.search(fields.diff[-100:])
+    if totals is None:
+        return replace(work, diff=Diff(files, max(len(files), fields.file_count), 0, 0), has_totals=False)
+    file_count, added, removed = (int(number.replace(",", "")) for number in totals.groups())
+    return replace(work, diff=Diff(files, file_count, added, removed))
+
+
+def _joined(old: File, new: File) -> File:
+    """Combine the deletion and the addition that stand for a change of a file's type."""
+    is_binary = old.is_binary or new.is_binary
+    return replace(
+        new, old_mode=old.old_mode, is_binary=is_binary, removed=old.removed, patch=old.patch + new.patch
     )
 
 

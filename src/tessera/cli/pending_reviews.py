@@ -1,6 +1,6 @@
 """Find the reviews that wait for a person, format them for the terminal, and record the person's verdict.
 
-Reviews and their diffs are kept in the store, so no git repository is needed.
+Reviews are kept in the store. Only a large diff needs the git repository too.
 
 A review request is stored as a question of the branch's landing, which is the task that checks and merges it.
 A round is one pass of the agent over its task. An acceptance is the question whether a task that changed
@@ -9,27 +9,19 @@ nothing is finished.
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Final, NamedTuple
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
 
+import click
 from msgspec import Struct
 
 from tessera.changes import acceptance
 from tessera.changes.lookups import steps_of
 from tessera.changes.reviews import display, questions
-from tessera.changes.reviews.diffs import Diff, File
-from tessera.changes.reviews.verdicts import (
-    APPROVE,
-    REJECT,
-    REQUEST_CHANGES,
-    Comment,
-    Review,
-    Verdict,
-    review_in,
-)
+from tessera.changes.reviews.verdicts import APPROVE, Review, Verdict, review_in
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.cli.common.user_decisions import require_right_to_answer
@@ -41,15 +33,11 @@ from tessera.library import Tessera
 from tessera.queue.models import Question
 from tessera.repository import blockers
 
+if TYPE_CHECKING:  # the modules that read and print a diff are imported only for a review
+    from tessera.changes.git_history.reader import Reader
+    from tessera.changes.git_history.whole_diffs import WholeDiff
+
 COMMIT_CHARS_MIN: Final = 7
-_STYLES: Final = {"added": "green", "removed": "red", "hunk": "cyan", "note": "dim", "context": ""}
-_ESCAPE_STYLE: Final = "bold reverse"
-_NUMBER_WIDTH: Final = 5
-_EFFECTS: Final = {
-    APPROVE: "It lands once it passes the check.",
-    REJECT: "It will not land.",
-    REQUEST_CHANGES: "The task goes back to its agent.",
-}
 
 
 class Entry(Struct, frozen=True):
@@ -87,7 +75,20 @@ class Pending:
 
     question: Question
     review: Review
-    shows_whole: bool = False  # even if the changes since an earlier review are known
+
+    @cached_property
+    def whole(self) -> WholeDiff:
+        """The diff that the verdict applies to."""
+        from tessera.changes.git_history import whole_diffs
+
+        return whole_diffs.of_review(self.review, _repositories())
+
+    @cached_property
+    def revision(self) -> WholeDiff | None:
+        """The changes since a person's last review, if all of them can be shown."""
+        from tessera.changes.git_history import whole_diffs
+
+        return whole_diffs.of_revision(self.review, _repositories())
 
     @property
     def task_id(self) -> str:
@@ -116,10 +117,12 @@ class Pending:
     def decide(self, store: Tessera, verdict: Verdict, worker: str | None = None) -> Decided:
         """Record the user's verdict on this review in the store.
 
-        Raise an error if the review already has a verdict, or if the caller is trying to review their own
-        commit.
+        Raise an error if the review already has a verdict, if the caller is trying to review their own
+        commit, or to approve a change that cannot be shown here in full.
         """
         require_right_to_answer(store, self.question.question_id)
+        if verdict.decision == APPROVE:
+            self.whole.require_no_gap(self.task_id)
         store.answer(self.question.question_id, questions.answer_for(self.review, verdict), worker=worker)
         return Decided(self.task_id, self.review.commit, self.review.title, verdict)
 
@@ -205,60 +208,23 @@ def of_question(store: Tessera, asked: Question) -> Pending:
     return Pending(asked, review)
 
 
-class Row(NamedTuple):
-    """A line of the review display. For a line of code, `file` and `line` give its source location."""
+def _repositories() -> list[Reader]:
+    """Return the repositories around the current directory, and around the command's store."""
+    from tessera.changes.git_history.reader import reader_near, reader_of
+    from tessera.repository.git.review_refs import repositories_of
 
-    parts: tuple[tuple[str, str], ...]  # each text with its style
-    file: str = ""
-    line: int | None = None
-    starts_file: bool = False
-
-
-def display_rows(review: Review, drafts: Sequence[Comment] = (), *, whole: bool = False) -> Iterator[Row]:
-    """Yield the lines that display `review`. `drafts` are the user's unsent line comments.
-
-    Unless `whole` is set, the diff has only the changes since a person's last review, if these are known.
-    """
-    revision = None if whole else review.revision
-    verdict = review.verdict
-    diff = (revision or review).diff
-    yield from _text(display.one_line(review.title), "bold")
-    yield from _text(f"{review.branch} into {review.into}, commit {review.short_commit}, {review.diff.size}")
-    for label, fact in review.facts.items():
-        yield from _text(f"{label}: {fact}")
-    warning = diff.truncation and f"{diff.truncation} In the repository, run: {review.git_command}"
-    includes = "\n".join(map(display.one_line, review.includes))
-    for heading, text, style in (
-        (warning, "", "bold yellow"),
-        (review.why_person and f"You decide. {review.why_person}", "", "yellow"),
-        (includes and "The diff includes unlanded work of other tasks:", includes, "yellow"),
-        (review.description not in ("", review.title) and "The task:", review.description, "bold"),
-        (review.earlier_comments and "Earlier comments:", "\n\n".join(review.earlier_comments), "bold"),
-        (review.summary and "The author's summary:", review.summary, "bold"),
-    ):
-        if heading:
-            yield from (Row(()), *_text(heading, style), *_text(text, indent="  | "))
-    comments = [(review.reviewer, comment) for comment in (verdict.comments if verdict else ())]
-    if verdict is not None:
-        yield Row(())
-        yield from _text(f"The reviewer {review.reviewer} {verdict.verb}:", "bold")
-        yield from _text(verdict.comment, indent="  | ")
-        for comment in verdict.comments:
-            yield from _text(f"{comment.place}: {comment.text}", indent="  | ")
-    comments += [("you", comment) for comment in drafts]
-    if scope := f"{revision.explanation} ({diff.size})" if revision else review.why_whole:
-        yield from (Row(()), *_text(scope, "bold"))
-    for file in diff.files:
-        file_comments = [(name, comment) for name, comment in comments if comment.file == file.path]
-        yield from _file(file, file_comments, is_whole=revision is None)
-    if warning:
-        yield from (Row(()), *_text(warning, "bold yellow"))
+    context = click.get_current_context(silent=True)
+    store = context.params.get("url") if context else None
+    readers = dict.fromkeys([reader_of(Path()), reader_near(store) if store else None])
+    return [repository for git in readers for repository in repositories_of(git)]
 
 
-def json_document(pending: Pending) -> dict[str, Any]:
-    """Return the output of `tessera review show --json`."""
+def json_document(pending: Pending, path: str | None = None) -> dict[str, Any]:
+    """Return the output of `tessera review show --json`, for all files or the one at `path`."""
+    from tessera.cli.review_output import json_fields
+
     review = pending.review
-    revision = pending.review.revision
+    revision = pending.revision if path is None else None
     shown = (
         "title",
         "commit",
@@ -280,77 +246,16 @@ def json_document(pending: Pending) -> dict[str, Any]:
         "task_id": pending.task_id,
         "question_id": pending.question.question_id,
         **{name: getattr(review, name) for name in shown},
-        **_diff_fields(review.diff),
-        "changes": revision and {"since": revision.since, **_diff_fields(revision.diff)},
+        **json_fields(pending.whole, path),
+        "changes": revision and review.revision and {"since": review.revision.since, **json_fields(revision)},
     }
-
-
-def _diff_fields(diff: Diff) -> dict[str, Any]:
-    fields = (
-        "path",
-        "old_path",
-        "old_mode",
-        "new_mode",
-        "is_binary",
-        "is_omitted",
-        "added",
-        "removed",
-        "patch",
-    )
-    return {
-        "is_truncated": bool(diff.truncation),
-        "file_count": diff.file_count,
-        "files": [{name: getattr(file, name) for name in fields} for file in diff.files],
-    }
-
-
-def _file(file: File, comments: Sequence[tuple[str, Comment]], *, is_whole: bool) -> Iterator[Row]:
-    remarks = "".join(f"  ({remark})" for remark in file.remarks)
-    yield Row(())
-    heading = display.one_line(f"=== {file.path}  +{file.added} -{file.removed}{remarks}")
-    yield Row(((heading, "bold"),), file.path, starts_file=True)
-    for line, spans in display.highlighted(file, syntax=False):
-        old, number = (line.old, line.number) if is_whole else (None, line.new)
-        numbers = f"{old or '':>{_NUMBER_WIDTH}} {line.new or '':>{_NUMBER_WIDTH}} "
-        style = _STYLES[line.kind]
-        code = (
-            part
-            for span in spans
-            for part in _parts(span.text, f"{style} bold underline" if span.is_changed else style)
-        )
-        yield Row(((numbers, "dim"), (line.sign, style), *code), file.path, number)
-        for name, comment in comments:
-            if comment.line == number:
-                yield from _text(f"{name}: {comment.text}", "yellow", " " * 2 * _NUMBER_WIDTH + "» ")
-
-
-def _text(text: str, style: str = "", indent: str = "") -> Iterator[Row]:
-    for line in text.split("\n") if text else ():
-        yield Row(((indent, style), *_parts(line, style)))
-
-
-def _parts(text: str, style: str) -> Iterator[tuple[str, str]]:
-    for part, is_escape in display.segments(text):
-        yield part.replace("\t", " " * display.TAB_WIDTH), _ESCAPE_STYLE if is_escape else style
 
 
 @view
 def _render_pending(pending: Pending) -> Renderable:
-    task = shlex.quote(pending.task_id)
-    commit = f"--commit {pending.review.short_commit}"
-    commands = (
-        f"\nTo approve: tessera answer {task} approve {commit}"
-        f"\nTo request changes: tessera answer {task} request-changes {commit} --comment FILE:LINE:TEXT"
-        f"\nTo reject: tessera answer {task} reject {commit}"
-    )
-    if pending.review.revision and not pending.shows_whole:
-        commands += f"\nTo see the whole diff: tessera review show {task} --whole"
-    parts = [
-        part
-        for row in display_rows(pending.review, whole=pending.shows_whole)
-        for part in (*row.parts, ("\n", ""))
-    ]
-    return Text.assemble(*parts, (commands, ""))
+    from tessera.cli import review_output
+
+    return review_output.first_page(pending.review, pending.whole, pending.revision or pending.whole)
 
 
 @view
@@ -363,4 +268,4 @@ def _render_entries(entries: Entries) -> Renderable:
 def _render_decided(decided: Decided) -> Renderable:
     verdict = decided.verdict
     title = display.one_line(decided.title)
-    return Text(f"{verdict.verb.capitalize()}: {title} ({decided.commit[:12]}). {_EFFECTS[verdict.decision]}")
+    return Text(f"{verdict.verb.capitalize()}: {title} ({decided.commit[:12]}). {verdict.effect}")

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -58,7 +57,8 @@ def review() -> None:
 
     With `person = true` under [review] in swarm.toml, a branch waits for your verdict before it is merged. A
     verdict applies to one commit, and cannot come from an agent or from the API key that submitted the
-    branch. These commands need only the store, not the repository.
+    branch. The store has only a part of a large diff, so read and approve such a change in the checkout
+    where its agents run.
 
     \b
     Example:
@@ -87,9 +87,10 @@ def list_reviews(store: Tessera, emit: Any, queue: str | None) -> None:
 @review.command()
 @options.task
 @click.option("--whole", is_flag=True, help="Show the whole diff, even after an earlier review.")
+@click.option("--file", "path", metavar="PATH", help="Show only the changes to this file.")
 @options.prints
 @options.takes_store
-def show(store: Tessera, emit: Any, task_id: str, whole: bool) -> None:
+def show(store: Tessera, emit: Any, task_id: str, whole: bool, path: str | None) -> None:
     """Show the diff that is waiting for review.
 
     If a person has reviewed an earlier version, show only what has changed since.
@@ -98,10 +99,14 @@ def show(store: Tessera, emit: Any, task_id: str, whole: bool) -> None:
     Example:
       FORCE_COLOR=1 tessera review show fix-parser | less -R
     """
-    from tessera.cli import pending_reviews
+    from tessera.cli import pending_reviews, review_output
 
     pending = pending_reviews.of_task(store, task_id)
-    emit(replace(pending, shows_whole=whole), wire=pending_reviews.json_document(pending))
+    if options.wants_json():
+        emit(pending, wire=pending_reviews.json_document(pending, path))
+    else:
+        shown = pending.whole if whole else pending.revision or pending.whole
+        review_output.print_in_full(pending.review, pending.whole, shown, path)
 
 
 @review.command()

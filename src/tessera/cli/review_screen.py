@@ -10,13 +10,16 @@ import click
 from rich.console import Console, Group
 from rich.text import Text
 
+from tessera.changes.git_history.diff_pages import Place, page_of
+from tessera.changes.git_history.whole_diffs import WholeDiff
 from tessera.changes.reviews import display
 from tessera.changes.reviews.verdicts import APPROVE, REJECT, REQUEST_CHANGES, Comment, Decision, Verdict
-from tessera.cli import pending_reviews
+from tessera.cli import review_rows
 from tessera.cli.common import render
 from tessera.cli.monitoring.terminal_keys import Keys
 from tessera.cli.monitoring.top_screen import Window
 from tessera.cli.pending_reviews import Pending
+from tessera.cli.review_rows import Row
 from tessera.core.errors import TesseraError
 from tessera.core.text.safe_text import visible
 from tessera.library import Tessera
@@ -36,23 +39,24 @@ class ReviewScreen:
         self._window = Window()
         self._drafts: dict[tuple[str, int], Comment] = {}
         # Screen lines with their rows. A long row is wrapped, so that nothing is hidden.
-        self._lines: list[tuple[Text, pending_reviews.Row]] = []
+        self._lines: list[tuple[Text, Row]] = []
         self._cursor = self._first = 0
         self._message = ""
-        self._shows_whole = False
+        self._page = page_of(pending.revision or pending.whole, Place())
 
     def run(self) -> str:
         """Show the review until the user leaves it. Return a message about the verdict, if there is one."""
-        while key := self._watch():
-            with suppress(KeyboardInterrupt, EOFError):  # return to the diff
-                try:
+        while True:
+            try:
+                if not (key := self._watch()):
+                    return ""
+                with suppress(KeyboardInterrupt, EOFError):  # return to the diff
                     if key == "c":
                         self._comment()
                     elif message := self._decide(_DECISIONS[key]):
                         return message
-                except TesseraError as error:
-                    self._message = f"{error.code}: {error.detail}"
-        return ""
+            except TesseraError as error:
+                self._message = f"{error.code}: {error.detail}"
 
     def _watch(self) -> str:
         """Show the diff and handle scrolling until the user presses a comment or verdict key.
@@ -76,22 +80,41 @@ class ReviewScreen:
                 if key:
                     self._message = ""
                     is_drawn = False
-                if key == "w":
-                    self._shows_whole = not self._shows_whole
-                    size = None
+                if key == "w" and self.pending.revision:
+                    self._open(self.pending.revision if self._shows_whole else self.pending.whole, Place())
+                if key == "enter" and self._row.leads_to:
+                    self._open(self._page.whole, self._row.leads_to)
                 if key in _DECISIONS or (key == "c" and self._row.line):
                     return key
                 self._move(key)
 
     @property
-    def _row(self) -> pending_reviews.Row:
+    def _row(self) -> Row:
         return self._lines[self._cursor][1]
+
+    @property
+    def _shows_whole(self) -> bool:
+        return self._page.whole is self.pending.whole
+
+    def _open(self, whole: WholeDiff, place: Place) -> None:
+        """Load another part of a diff, and move the cursor to its beginning."""
+        self._page = page_of(whole, place)
+        self._lay_out()
+        path = None if place.file is None else whole.diff.files[place.file].path
+        starts = (index for index, (_, row) in enumerate(self._lines) if row.starts_file and row.file == path)
+        self._cursor = self._first = next(starts, 0)
 
     def _lay_out(self) -> None:
         width = max(1, self._console.width - len(_CURSOR))
+        review = self.pending.review
+        drafts = list(self._drafts.values())
         self._lines = []
-        for row in pending_reviews.display_rows(
-            self.pending.review, list(self._drafts.values()), whole=self._shows_whole
+        for row in (
+            *review_rows.introduction(review, self.pending.whole, self._page.whole),
+            *review_rows.of_page(
+                review, self._page, drafts, is_revision=not self._shows_whole, has_links=True
+            ),
+            *review_rows.gap(self.pending.whole),
         ):
             text = Text.assemble(*row.parts)
             pieces = [text] if text.cell_len <= width else text.wrap(self._console, width, overflow="fold")
@@ -126,8 +149,10 @@ class ReviewScreen:
         )
         window.head = Text(head, "bold", no_wrap=True, overflow="ellipsis")
         comment = "c comment  " if self._row.line else ""
-        other = f"w {'changes' if self._shows_whole else 'whole diff'}  " if review.revision else ""
-        keys = f"Up/Down  n/p file  {comment}a approve  r request changes  x reject  {other}q back"
+        other = f"w {'changes' if self._shows_whole else 'whole diff'}  " if self.pending.revision else ""
+        enter = "Enter show  " if self._row.leads_to else ""
+        approve = "" if self.pending.whole.gap else "a approve  "
+        keys = f"Up/Down  n/p file  {enter}{comment}{approve}r request changes  x reject  {other}q back"
         message = f"{visible(self._message)}\n" if self._message else ""
         window.foot = Text.assemble((message, "yellow"), (keys, "bold"))
         room = max(1, console.height - 1 - len(window.foot.wrap(console, console.width)))
@@ -155,6 +180,8 @@ class ReviewScreen:
     def _decide(self, decision: Decision) -> str:
         review = self.pending.review
         drafts = tuple(self._drafts.values())
+        if decision == APPROVE:
+            self.pending.whole.require_no_gap(self.pending.task_id)
         click.echo(f"{display.one_line(review.title)}, commit {review.short_commit}. Ctrl-C goes back.")
         comment = "" if decision == APPROVE else _input("Comment on the whole change: ")
         if decision != REQUEST_CHANGES:

@@ -33,6 +33,8 @@ def test_a_review_needs_no_script_and_no_mouse(
     page.get_by_role("button", name="Comment on added line 13").press("Enter")
     expect(page.get_by_label("Your comment on line 13")).to_be_focused()
     page.keyboard.type("Why strip?")
+    page.get_by_role("button", name="Show this file: uv.lock").press("Enter")
+    expect(page.get_by_role("button", name="Comment on added line 900")).to_be_visible()
     page.get_by_role("button", name="Request changes").press("Enter")
 
     expect(page.get_by_role("heading", name="admin requested changes")).to_be_visible()

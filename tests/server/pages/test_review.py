@@ -40,9 +40,9 @@ def test_a_second_review_opens_with_the_changes(
     ]
 
     drafts = {"at.0.11": "Better.", "at.4.1": "Not in the whole diff."}
-    whole = Page(ui.send(path, path, 200, show="whole", **drafts).text)
+    whole = Page(ui.post(f"{path}?diff=whole", page.form(path) | drafts, 200).text)
     assert "bin/convert" in whole.text
-    assert [area["name"] for area in whole.named("textarea")] == [*drafts, "comment"]
+    assert [area["name"] for area in whole.named("textarea")] == [*drafts, "comment", "comment"]
     ui.send(path, path, decision="request-changes", **drafts)
     answer = service.get(f"/v1/questions/{question_id}").json["answer"]
     assert (answer["commit"], [each["file"] for each in answer["comments"]]) == (
@@ -79,13 +79,14 @@ def test_a_person_comments_on_lines_and_decides_once(
     assert path in [link["href"] for link in ui.get(f"/admin/tasks/{task}").named("a")]
     assert "Needs review: Fix the parser" in ui.get(f"/work?queue={queue}.landing").text
     page = ui.get(path)
-    assert not [tag for tag in ("script", "style") if page.named(tag)]
+    assert not page.named("style")
+    assert all(script["src"].startswith("/pages/") for script in page.named("script"))
     for text in (
         "<script>alert(1)</script> \\u202e\\x1b[2K",
         "<i>IndexError</i>",
         "docs/<b>logo.png new file binary, content not shown",
         "renamed from convert.sh mode changed from 100644 (file) to 100755 (executable)",
-        "This diff is truncated: the changes to 1 of 4 files are not shown.",
+        "Show this file",
         "A test would help.",
     ):
         assert text in page.text
@@ -93,7 +94,12 @@ def test_a_person_comments_on_lines_and_decides_once(
     opened = Page(
         ui.send(path, path, 200, open="at.0.12", comment="Almost.", **{"at.0.-11": "Keep it."}).text
     )
-    assert [area["name"] for area in opened.named("textarea")] == ["at.0.-11", "at.0.12", "comment"]
+    assert [area["name"] for area in opened.named("textarea")] == [
+        "at.0.-11",
+        "at.0.12",
+        "comment",
+        "comment",
+    ]
     assert "Keep it." in opened.text
     assert "Almost." in opened.text
     assert "needs a comment" in ui.send(path, path, 400, decision="request-changes").text

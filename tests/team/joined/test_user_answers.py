@@ -150,7 +150,7 @@ def test_a_review_shows_the_change_and_its_verdict_names_the_commit(store, lead)
 
     assert message.startswith(f"Review {COMMIT[:12]} (4 files, +903 -5): Fix the parser\n")
     assert "\nFiles: src/parser.py, " in message
-    for text in ("\n-    header = lines[0]\n", "This diff is truncated", "binary, content not shown"):
+    for text in ("\n-    header = lines[0]\n", "uv.lock", "binary, content not shown"):
         assert text in message
     refusal = reply(lead, question_id, answer="request-changes")
     assert "needs a comment" in refusal

@@ -7,20 +7,22 @@ largest files' changes if it must, and `unpack` restores it.
 from __future__ import annotations
 
 import base64
+import io
 import re
 import zlib
 from collections.abc import Iterator, Sequence
-from typing import Final, Literal, NamedTuple
+from typing import IO, Final, Literal, NamedTuple
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-# The options of `git diff-tree` whose output `parse` reads. They override the user's display settings.
-GIT_OPTIONS: Final = (
-    *("-r", "-z", "--raw", "--patch", "--find-renames", "--unified=3", "--no-ext-diff", "--no-textconv"),
-    *("--ignore-submodules=none", "--submodule=short"),
-)
+# Options of `git diff-tree`. They override the user's display settings.
+_OPTIONS: Final = ("-r", "--find-renames", "--no-ext-diff", "--no-textconv", "--ignore-submodules=none")
+PATCH_OPTIONS: Final = (*_OPTIONS, "--patch", "--unified=3", "--submodule=short")  # for `lines_in`
+GIT_OPTIONS: Final = (*PATCH_OPTIONS, "-z", "--raw")  # for `parse`
+LISTING_OPTIONS: Final = (*_OPTIONS, "-z", "--raw", "--numstat")  # for `parse_listing`
+PIECE_CHARS_MAX: Final = 4_000  # a longer line is read and shown in pieces
 UNPACKED_BYTES_MAX: Final = 1 << 20
 _HUNK: Final = re.compile(r"@@ -(\d+)(?:,\d+)? \+(\d+)")
 _SECTION: Final = re.compile(rb"(?:\A|(?<=\n))diff --git [^\n]*\n")
@@ -34,11 +36,11 @@ _MODES: Final = {
 }
 _KINDS: Final[dict[str, LineKind]] = {"+": "added", "-": "removed", "\\": "note"}
 
-LineKind = Literal["hunk", "context", "added", "removed", "note"]
+LineKind = Literal["file", "hunk", "context", "added", "removed", "note"]
 
 
 class Line(NamedTuple):
-    """A line of a diff, with its numbers in the old and the new file."""
+    """A line of a diff, with its numbers in the old and the new file. Only its first piece has them."""
 
     kind: LineKind
     text: str
@@ -57,7 +59,9 @@ class Line(NamedTuple):
 
     @property
     def sign(self) -> str:
-        """The character that precedes the line in a unified diff."""
+        """The character that precedes the line in a unified diff, or "…" before a later piece."""
+        if self.number is None and self.kind in ("added", "removed", "context"):
+            return "…"
         return {"added": "+", "removed": "-"}.get(self.kind, " ")
 
 
@@ -90,26 +94,26 @@ class File(Struct, frozen=True, omit_defaults=True):
         if self.is_binary:
             remarks.append("binary, content not shown")
         if self.is_omitted:
-            remarks.append("too large, content not shown")
+            remarks.append("content not shown")
         return remarks
+
+    @property
+    def sections(self) -> int:
+        """The number of its sections in a patch. A change of its type is a deletion and an addition."""
+        types = {mode[:2] for mode in (self.old_mode, self.new_mode) if mode != _NO_MODE}
+        return len(types)
+
+    def with_patch(self, patch: str) -> File:
+        """Return this file with other hunks."""
+        return replace(self, patch=patch, is_omitted=False)
 
     def lines(self) -> Iterator[Line]:
         """Yield the lines of all hunks."""
-        old = new = 0
-        for text in self.patch.split("\n")[:-1]:
-            if hunk := _HUNK.match(text):
-                old = int(hunk[1])
-                new = int(hunk[2])
-                yield Line("hunk", text)
-                continue
-            kind = _KINDS.get(text[:1], "context")
-            in_old = kind in ("context", "removed")
-            in_new = kind in ("context", "added")
-            yield Line(kind, text[1:], old if in_old else None, new if in_new else None)
-            if in_old:
-                old += 1
-            if in_new:
-                new += 1
+        return lines_in(io.StringIO(self.patch))
+
+    def pieces(self) -> Iterator[Line]:
+        """Yield the lines of all hunks, with very long ones in pieces."""
+        return lines_in(io.StringIO(self.patch), PIECE_CHARS_MAX)
 
 
 class Diff(Struct, frozen=True):
@@ -123,6 +127,11 @@ class Diff(Struct, frozen=True):
     added: int
     removed: int
 
+    @classmethod
+    def of(cls, files: Sequence[File]) -> Diff:
+        """Return the diff that consists of these files."""
+        return cls(tuple(files), len(files), sum(f.added for f in files), sum(f.removed for f in files))
+
     @property
     def size(self) -> str:
         """The totals, such as "2 files, +10 -3"."""
@@ -134,9 +143,9 @@ class Diff(Struct, frozen=True):
         """A sentence that says how many files were cut from the diff. Empty if the diff is complete."""
         hidden = self.file_count - sum(not file.is_omitted for file in self.files)
         unlisted = self.file_count - len(self.files)
-        if not hidden:
+        if hidden <= 0:
             return ""
-        also = f", and {unlisted:,} of those are not even listed" if unlisted else ""
+        also = f", and {unlisted:,} of those are not even listed" if unlisted > 0 else ""
         share = f"{hidden:,} of {self.file_count:,} files"
         return f"This diff is truncated: the changes to {share} are not shown{also}."
 
@@ -167,18 +176,57 @@ def parse(output: bytes) -> Diff:
     File names and modes are read from the `--raw` listing, where git does not quote names.
     """
     raw, _, patch = output.partition(b"\0\0")
-    fields = iter(raw.split(b"\0") if raw else ())
     sections = iter(_SECTION.split(patch)[1:])
-    files = []
-    for entry in fields:
-        old_mode, new_mode, _, _, status = entry.decode().removeprefix(":").split()
-        # The entry's path is the next field. A rename ("R") has two fields: the old path, then the new one.
-        old_path = _text(next(fields)) if status.startswith("R") else None
-        # A change of the file's type ("T") has two sections in the patch: a deletion and an addition.
-        file_sections = [next(sections) for _ in range(2 if status == "T" else 1)]
-        path = _text(next(fields))
-        files.append(_with_hunks(File(path, old_path, old_mode, new_mode), file_sections))
-    return Diff(tuple(files), len(files), sum(f.added for f in files), sum(f.removed for f in files))
+    files = (file for _, file in _entries(raw.split(b"\0"))[0])
+    return Diff.of([_with_hunks(file, [next(sections) for _ in range(file.sections)]) for file in files])
+
+
+def parse_listing(output: bytes) -> list[tuple[bytes, File]]:
+    """Parse the output of `git diff-tree` with `LISTING_OPTIONS`. Each file comes with its undecoded path."""
+    entries, rest = _entries(output.split(b"\0")[:-1])
+    files = dict(entries)
+    fields = iter(rest)
+    for field in fields:
+        added, removed, path = field.split(b"\t", 2)
+        if not path:  # a rename, whose old and new paths follow
+            next(fields)
+            path = next(fields)
+        if added == b"-":
+            files[path] = replace(files[path], is_binary=True)
+        else:
+            files[path] = replace(files[path], added=int(added), removed=int(removed))
+    return list(files.items())
+
+
+def lines_in(patch: IO[str], chars_max: int = -1) -> Iterator[Line]:
+    """Yield the numbered lines of a patch, in pieces of at most `chars_max`.
+
+    The header of each section becomes one line of the kind "file".
+    """
+    old = new = 0
+    kind: LineKind = "context"
+    starts_line = True
+    while piece := patch.readline(chars_max):
+        text = piece.removesuffix("\n")
+        if not starts_line:
+            if text and kind != "file":
+                yield Line(kind, text)
+        elif hunk := _HUNK.match(text):
+            kind = "hunk"
+            old = int(hunk[1])
+            new = int(hunk[2])
+            yield Line(kind, text)
+        elif text.startswith("diff --git "):
+            kind = "file"
+            yield Line(kind, text)
+        elif kind != "file":
+            kind = _KINDS.get(text[:1], "context")
+            in_old = kind in ("context", "removed")
+            in_new = kind in ("context", "added")
+            yield Line(kind, text[1:], old if in_old else None, new if in_new else None)
+            old += in_old
+            new += in_new
+        starts_line = text != piece
 
 
 def pack(diff: Diff, chars_max: int) -> str:
@@ -201,6 +249,20 @@ def unpack(packed: str) -> Diff:
         return msgspec.json.decode(encoded, type=Diff)
     except (zlib.error, msgspec.DecodeError) as error:
         raise ValueError(str(error)) from error
+
+
+def _entries(fields: list[bytes]) -> tuple[list[tuple[bytes, File]], list[bytes]]:
+    """Return the paths and files of a `--raw` listing, and the fields that follow it."""
+    entries = []
+    at = 0
+    while at < len(fields) and fields[at].startswith(b":"):
+        old_mode, new_mode, _, _, status = fields[at][1:].decode().split()
+        # The entry's path is the next field. A rename ("R") has two fields: the old path, then the new one.
+        old_path = _text(fields[at + 1]) if status.startswith("R") else None
+        at += 3 if old_path else 2
+        path = fields[at - 1]
+        entries.append((path, File(_text(path), old_path, old_mode, new_mode)))
+    return entries, fields[at:]
 
 
 def _with_hunks(file: File, sections: Sequence[bytes]) -> File:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import accumulate, groupby
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 if TYPE_CHECKING:
-    from tessera.changes.reviews.diffs import File, Line
+    from tessera.changes.reviews.diffs import Line
 
 TAB_WIDTH: Final = 4
 # Python counts these fillers and variation selectors as printable, but they have no glyph.
@@ -58,13 +58,13 @@ class Span(NamedTuple):
     syntax: str
 
 
-def highlighted(file: File, *, syntax: bool = True) -> Iterator[tuple[Line, list[Span]]]:
-    """Yield each line of a file's hunks, with its text split into spans.
+def highlighted(lines: Iterable[Line], path: str = "") -> Iterator[tuple[Line, list[Span]]]:
+    """Yield each line with its text split into spans. `path` chooses the syntax, if any.
 
     Each line is lexed on its own, because a hunk may begin inside a string or a comment.
     """
-    lexer = _lexer(file.path.rpartition(".")[2]) if syntax else None
-    for _, run in groupby(file.lines(), lambda line: line.kind in ("added", "removed", "note")):
+    lexer = _lexer(path.rpartition(".")[2]) if path else None
+    for _, run in groupby(lines, lambda line: line.kind in ("added", "removed", "note")):
         block = list(run)
         changed = _changed_words(block)
         for line in block:
@@ -76,6 +76,8 @@ def highlighted(file: File, *, syntax: bool = True) -> Iterator[tuple[Line, list
 
 def _spans(text: str, changed: set[int], classes: dict[int, str]) -> list[Span]:
     """Split a line where its style changes. `changed` and `classes` refer to characters by position."""
+    if not (changed or any(classes.values())):
+        return [Span(text, is_changed=False, syntax="")]
     styles = groupby(enumerate(text), lambda at: (at[0] in changed, classes.get(at[0], "")))
     return [Span("".join(char for _, char in part), *style) for style, part in styles]
 

@@ -58,6 +58,15 @@ class Verdict(Struct, frozen=True):
         return {APPROVE: "approved", REJECT: "rejected", REQUEST_CHANGES: "requested changes"}[self.decision]
 
     @property
+    def effect(self) -> str:
+        """A sentence on what happens to the change after this decision."""
+        return {
+            APPROVE: "It lands once it passes the check.",
+            REJECT: "It will not land.",
+            REQUEST_CHANGES: "The task goes back to its agent.",
+        }[self.decision]
+
+    @property
     def has_reasons(self) -> bool:
         """True if the verdict has an overall comment or at least one line comment."""
         return bool(self.comment.strip() or self.comments)

@@ -13,6 +13,7 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from tessera.changes.names import RETURNED, Cause, short_title
+from tessera.changes.reviews import diffs
 from tessera.changes.stored import Record
 from tessera.core.errors import Forbidden, ScopeDenied
 from tessera.library import Tessera
@@ -125,9 +126,12 @@ def output_for(git: Git, work: Work, answer: str, redact: Callable[[str], str]) 
     span = f"{work.base}..{work.commit}"
     own_commits = ("--ignore-missing", work.commit, "--not", *work.bases)
     log = git.text("log", "--format=%h %<(200,trunc)%s", f"--max-count={COMMITS_MAX}", *own_commits, "--")
-    options = ("-r", "--patch", "--find-renames", "--no-ext-diff")
-    patch = git.run("diff-tree", *options, work.base, work.commit).decode(errors="replace")
+    patch = git.run("diff-tree", *diffs.PATCH_OPTIONS, work.base, work.commit).decode(errors="replace")
     diff = fitted(patch[:DIFF_CHARS_MAX], DIFF_BYTES_MAX)
+    if diff != patch:
+        listing = diffs.parse_listing(git.run("diff-tree", *diffs.LISTING_OPTIONS, work.base, work.commit))
+        size = diffs.Diff.of([file for _, file in listing]).size
+        diff += f"\n[truncated: `git diff {span}` shows everything: {size}]"
     files = [os.fsencode(name).decode(errors="replace") for name in git.changed_files(work.base, work.commit)]
     file_count = len(files)
     while len(msgspec.json.encode(files)) > FILES_BYTES_MAX:
@@ -138,7 +142,7 @@ def output_for(git: Git, work: Work, answer: str, redact: Callable[[str], str]) 
         "commits": [line.rstrip() for line in log.split("\n") if line],
         "files": files,
         **({"file_count": file_count} if len(files) < file_count else {}),
-        "diff": redact(diff if diff == patch else f"{diff}\n[truncated: `git diff {span}` shows everything]"),
+        "diff": redact(diff),
     }
 
 

@@ -21,7 +21,8 @@ from msgspec.structs import replace
 
 from tessera.changes.calls import call_in
 from tessera.changes.competing_attempts import Attempts
-from tessera.changes.names import Cause
+from tessera.changes.git_history.whole_diffs import review_ref
+from tessera.changes.names import Cause, author_name
 from tessera.changes.problems import Kind
 from tessera.changes.reviews import diffs, questions
 from tessera.changes.reviews.verdicts import Review, Revision, Verdict, review_in
@@ -41,7 +42,7 @@ from tessera.landing.merging.merge_commits import History
 from tessera.library import Tessera
 from tessera.repository import transcript
 from tessera.repository.blockers import Blocked
-from tessera.repository.git import provenance, submodules
+from tessera.repository.git import provenance, review_refs, submodules
 from tessera.repository.git.command import GitError, joined
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
@@ -136,7 +137,12 @@ def _preview_of(
         author=_author(candidate),
         attempt=_attempt(candidate),
     )
-    return Preview(worktree, tip, diff, _with_context(review, candidate, diff, since_last_review))
+    review = _with_context(review, candidate, diff, since_last_review)
+    if review.diff.truncation or (review.revision and review.revision.diff.truncation):
+        history = History(repository, lambda _: None, may_sign=False)
+        reviewed = history.commit(baseline.tree if baseline else git.tree(onto), [], "Last reviewed")
+        review_refs.keep(git, review_ref(review), history.commit(git.tree(tip), [reviewed], "Trial merge"))
+    return Preview(worktree, tip, diff, review)
 
 
 def _unlanded_commits(repository: Repository, candidate: Candidate, onto: str) -> list[str]:
@@ -184,9 +190,11 @@ def _author(candidate: Candidate) -> str:
     parts = commit_message.contributions(store, task, candidate.output)
     first, continued_by, _ = commit_message.roles(parts)
     names = [first.name, *continued_by]
-    if call_in(task.brief).change and parts[-1].agent:
-        worker = next((each.worker for each in store.results(task.task_id) if each.ok), None)
-        names = [parts[-1]._replace(agent=agent_name(worker, task.task_id, task.queue)).name]
+    is_leads = call_in(task.brief).change is not None
+    worker = next((each.worker for each in store.results(task.task_id) if each.ok), None)
+    if worker and parts[-1].agent and (is_leads or not continued_by):
+        name = (agent_name if is_leads else author_name)(worker, task.task_id, task.queue)
+        names = [parts[-1]._replace(agent=name).name]
     return fitted(", ".join(filter(None, names)), AUTHOR_BYTES_MAX)
 
 

@@ -81,12 +81,17 @@ def signing_directory() -> Path:
 
 def find(checkout: Checkout) -> Path | None:
     """Return a checkout's state directory, or None if it has none yet."""
-    name = _read(checkout.git_dir / _POINTER)
+    return of_git_dir(checkout.git_dir)
+
+
+def of_git_dir(git_dir: Path) -> Path | None:
+    """Return the state directory of the checkout with this git directory, or None if it has none yet."""
+    name = _read(git_dir / _POINTER)
     if not name or _UNSAFE.search(name):
         return None
     directory = state_home() / REPOSITORIES / name
-    owner = Path(_read(directory / OWNER_FILE) or checkout.git_dir)
-    is_copy = owner != checkout.git_dir and _read(owner / _POINTER) == name
+    owner = Path(_read(directory / OWNER_FILE) or git_dir)
+    is_copy = owner != git_dir and _read(owner / _POINTER) == name
     return directory if directory.is_dir() and not is_copy else None
 
 

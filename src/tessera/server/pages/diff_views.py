@@ -1,0 +1,88 @@
+"""Load the diffs that `templates/diff.html` shows, for a review, a task's card and a job.
+
+The query names a file by its index in the change, so no path from a request ever reaches git.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+import msgspec
+
+from tessera import models
+from tessera.changes.git_history import whole_diffs
+from tessera.changes.git_history.diff_pages import DiffPage, Place, page_of
+from tessera.changes.git_history.reader import Reader
+from tessera.changes.git_history.whole_diffs import WholeDiff
+from tessera.changes.reviews import questions
+from tessera.changes.reviews.verdicts import Review, review_in
+from tessera.changes.work import Work
+from tessera.core.errors import Forbidden, NotFound
+from tessera.core.redaction import Redactor
+from tessera.repository.git.review_refs import repositories_of
+from tessera.server.pages.page_request import PageActions, PageRequest, query_number
+
+QUERY: Final = Place._fields
+REVIEWS_MAX: Final = 12  # whose files one page lists
+
+
+def place_in(request: PageRequest) -> Place:
+    """Return the place in a diff that a request's query names."""
+    numbers = {name: query_number(request.fields, name) for name in QUERY}
+    return Place(**{name: number for name, number in numbers.items() if number is not None})
+
+
+async def of_work(actions: PageActions, request: PageRequest, work: Work | None) -> DiffPage | None:
+    """Return the requested page of an agent's diff, or None if the agent has changed nothing."""
+    if work is None or not work.diff.file_count:
+        return None
+    return await asyncio.to_thread(_page_of_work, work, actions.git, place_in(request))
+
+
+async def of_reviews(
+    actions: PageActions, request: PageRequest, asked: Iterable[models.Question]
+) -> dict[str, WholeDiff]:
+    """Return the diffs of the first reviews among some questions, by the question's id."""
+    wholes = {}
+    for question in [each for each in asked if each.purpose == "review"][:REVIEWS_MAX]:
+        with suppress(Forbidden, NotFound):
+            wholes[question.question_id] = await whole_of(
+                actions, await review_of(actions, request, question)
+            )
+    return wholes
+
+
+async def review_of(actions: PageActions, request: PageRequest, question: models.Question) -> Review:
+    """Return the review that a question asks for. Raise `NotFound` if it is out of date."""
+    handover: models.Handover = await actions.read(request, "handover", models.TaskRef(question.task_id))
+    review = review_in(msgspec.json.decode(handover.checkpoint))
+    if review is None or questions.subject_for(review) != question.subject:
+        raise NotFound("this review no longer exists: see the /work page for pending reviews")
+    return review
+
+
+async def whole_of(actions: PageActions, review: Review) -> WholeDiff:
+    """Return the diff that a review decides on."""
+    return await asyncio.to_thread(lambda: whole_diffs.of_review(review, repositories_of(actions.git)))
+
+
+async def revision_of(actions: PageActions, review: Review) -> WholeDiff | None:
+    """Return the changes since a person's last review, or None unless all of them can be shown."""
+    return await asyncio.to_thread(lambda: whole_diffs.of_revision(review, repositories_of(actions.git)))
+
+
+def _page_of_work(work: Work, git: Reader | None, place: Place) -> DiffPage:
+    """Load a page without secrets. The stored hunks are redacted already, but those from git are not."""
+    page = page_of(whole_diffs.of_work(work, repositories_of(git)), place)
+    redact = Redactor().redact
+    files = [
+        shown
+        if shown.file.patch
+        else shown._replace(lines=[line._replace(text=redact(line.text)) for line in shown.lines])
+        for shown in page.files
+    ]
+    return replace(page, files=files)
