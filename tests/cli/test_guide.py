@@ -43,7 +43,7 @@ def test_the_heartbeat_loop_is_restarted_after_a_renewal() -> None:
 def test_every_command_of_a_worker_is_shown() -> None:
     """The guide shows every command that a worker needs."""
     shown = {command.split()[1] for command in COMMANDS if command.startswith("tessera ")}
-    assert shown == {"claim", "heartbeat", "submit", "split", "park", "release", "resume"}
+    assert shown == {"claim", "heartbeat", "submit", "split", "park", "release", "answer"}
 
 
 @pytest.mark.external
@@ -63,7 +63,7 @@ def test_guide_commands_run(tmp_path: Path, over_http: bool) -> None:
             if "claim" not in command:
                 lease = store.as_key(asking).claim("review", "me")
                 assert lease.task_id == task_id
-            if "resume" in command:
+            if "answer" in command:
                 store.as_key(asking).park(task_id, 1, "Which licence?")
                 env["TESSERA_KEY"] = answering
             script = _fill_placeholders(command, task_id)
@@ -97,7 +97,7 @@ def _state_after(command: str) -> str:
         "split": "waiting",
         "park": "waiting",
         "release": "ready",
-        "resume": "ready",
+        "answer": "ready",
     }
     return next(state for word, state in words.items() if re.search(rf"(?<![\w-]){word}\b", command))
 

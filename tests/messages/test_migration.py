@@ -133,7 +133,7 @@ def test_agent_without_an_id_cannot_send_or_receive(legacy: Mail) -> None:
     """An unmigrated agent's history can be read, but it cannot send or receive."""
     assert legacy.sent("h.old").messages == []
     for sender, to in (("h.old", ALICE), (ALICE, "h.old")):
-        with pytest.raises(InvalidState, match="run `tessera message migrate-ids`"):
+        with pytest.raises(InvalidState, match="run `tessera mail migrate-ids`"):
             legacy.send(sender, to, "x")
 
 

@@ -35,7 +35,7 @@ def test_message_to_a_deleted_agent_blocks_until_abandoned(
     interrupt_send(mail, world, point)
     shutil.rmtree(bob.home)
     for _ in range(2):
-        with pytest.raises(PendingStuck, match=r"but found 0.*tessera message abandon"):
+        with pytest.raises(PendingStuck, match=r"but found 0.*tessera mail abandon"):
             mail.send(ALICE, CAROL, "later")
     assert isinstance(mail.sent(ALICE).coverage, Partial)
     (name,) = alice.names("pending")

@@ -152,7 +152,7 @@ class Catalog:
         if self._root is None:
             raise NotFound(
                 f"no catalog (mail directory) at {self.path}: to create it, add the first agent with "
-                "`tessera message agents add HOST.ADDRESS`"
+                "`tessera mail agents add HOST.ADDRESS`"
             )
         return self._root
 

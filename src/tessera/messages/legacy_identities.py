@@ -124,7 +124,7 @@ def read(root: Directory) -> Contested:
             migration = _parsed(control, MIGRATION, Migration)
     except OSError as error:
         raise LedgerDamaged(
-            f"cannot read the files that `tessera message migrate-ids` keeps in {root.where(CONTROL)}: "
+            f"cannot read the files that `tessera mail migrate-ids` keeps in {root.where(CONTROL)}: "
             f"{error.strerror}"
         ) from error
     pairs = [

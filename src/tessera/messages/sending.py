@@ -130,7 +130,7 @@ def _publish(locked: Sender, record: Record, boxes: Boxes) -> None:
 
 def _require_current(subject: Subject) -> None:
     if subject.agent.id is None:
-        raise InvalidState(f"agent {subject.agent.shown} has no id yet: run `tessera message migrate-ids`")
+        raise InvalidState(f"agent {subject.agent.shown} has no id yet: run `tessera mail migrate-ids`")
     if subject.agent.retired:
         raise InvalidState(f"agent {subject.agent.known_id} is retired, so it cannot send or receive mail")
 
@@ -209,7 +209,7 @@ def _stuck_error(record: Record, reason: str) -> PendingStuck:
     """Build the error for an interrupted send that cannot be finished, with advice on fixing it."""
     return PendingStuck(
         f"an interrupted message {record.filename} to {record.to!r} cannot be finished: {reason}. "
-        "Restore its recipient, or abandon it with `tessera message abandon`"
+        "Restore its recipient, or abandon it with `tessera mail abandon`"
     )
 
 
