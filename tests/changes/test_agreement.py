@@ -80,8 +80,8 @@ STATES = [
     ("cancel redo", "queued", "to do", "UNFINISHED", 1),
     ("start change-nothing", "unchanged", "finished without changes", "DONE", 0),
     ("start await-acceptance", "needs-you", "waiting", "LANDING", 1),
-    ("start await-review", "in-review", "waiting", "LANDING", 1),
-    ("start publish", "in-review", "waiting", "LANDING", 1),
+    ("start await-review", "needs-you", "waiting", "LANDING", 1),
+    ("start publish", "needs-you", "waiting", "LANDING", 1),
     ("start await-ci", "checking", "waiting", "LANDING", 1),
     ("start finish", "checking", "to do", "LANDING", 1),
     ("start finish accept", "unchanged", "finished without changes", "DONE", 0),
@@ -108,8 +108,11 @@ def figures(store: Tessera) -> str:
 
 
 def test_every_state_is_covered() -> None:
-    """The summary omits replaced tasks. Only a workflow's calls are returned."""
-    assert {row[1] for row in STATES} == set(Stage) - {Stage.RETURNED}
+    """The summary omits replaced tasks. Only a workflow's calls are returned.
+
+    The commands call both an agent's review and a check "landing".
+    """
+    assert {row[1] for row in STATES} == set(Stage) - {Stage.RETURNED, Stage.IN_REVIEW}
     from_git = {Status.MISSING, Status.UNKNOWN}  # see `team/supervisor/test_target_check.py`
     assert {row[2] for row in STATES} == set(Status) - from_git - {Status.REPLACED, Status.RETURNED}
 
@@ -136,6 +139,9 @@ def test_all_views_agree(store: Tessera, events: str, stage: str, status: str, s
 
     (card,) = board.cards[Stage(stage)]
     (task,) = tasks
+    if "fail redo" not in events and "fail close-issue" not in events:  # these leave a task undismissed
+        reported = read_dashboard(store, with_report=True)
+        assert bool(task.state.need) is bool(reported.status.attention or reported.reviews)
     assert replace(card.position.state, question=None) == replace(task.state, question=None)
     assert (card.position.ask and card.position.ask.question_id) == (
         task.state.question and task.state.question.question_id
@@ -179,6 +185,25 @@ def test_a_follow_up_that_changes_nothing_keeps_the_commit_and_the_diff(store: T
     assert found.work.answer == after.answer == "Nothing needs to change."
     assert found.card.landed.landed == task.landed.landed == after.commit == before.commit
     assert resolution.resolve(store, TASK).landed == task.landed
+
+
+@pytest.mark.parametrize("ending", ["cancelled", "rejected", "dismissed"])
+def test_a_stopped_follow_up_leaves_the_change_landed(store: Tessera, ending: str) -> None:
+    team = SampleTeam(store, QUEUE)
+    team.land(team.start(team.add("Fix it")))
+    again = team.start(str(EVENTS["redo"](team)))
+    if ending == "cancelled":
+        store.cancel(again, "No.")
+    elif ending == "rejected":
+        team.submit(team.finish(again, diff=""), Refused("branch", "No."))
+    else:
+        store.dismiss_tasks([team.fail(again, "It broke.")])
+
+    found = read(store, cards.details, TaskRef(TASK))
+    assert (found.card.position.stage, found.card.position.note) == ("landed", f"Its follow-up was {ending}")
+    assert (found.card.landed.into, found.work.diff.file_count) == ("main", 2)
+    assert report_lines(store, QUEUE)[-1].startswith(f"{QUEUE}: 1 landed")
+    assert Delegation(store, [QUEUE], is_running=True).progress(TASK).status == ending  # of what it has asked
 
 
 def test_a_dependent_of_unlanded_work_and_the_poller_are_not_counted_as_ready(store: Tessera) -> None:

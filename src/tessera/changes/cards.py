@@ -183,6 +183,16 @@ def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) 
     )
 
 
+def awaiting_approval(tx: Transaction, runtime: Runtime, caller: Caller, request: None) -> list[Card]:
+    """Return the cards whose pull requests the user must review or merge. These ask no question."""
+    loader = Loader(tx, caller)
+    loader.add_active_landings()
+    positions = Positions(loader)
+    entries = [(chain, positions.of(chain)) for chain in positions.chains]
+    entries = [(chain, each) for chain, each in entries if each.state.need is Need.REVIEW and not each.ask]
+    return CardMaker(loader, positions, []).cards(entries)
+
+
 class CardMaker:
     """Builds the task cards of the team's kanban board, reading each task's title, agent and cost."""
 
@@ -233,7 +243,8 @@ class CardMaker:
             serial = task.row.serial
             saved = self.checkpoints.get(serial, stored.Checkpoint())
             spent = self._spending.get(serial)
-            worker_id = task.row.worker or workers.get(serial, "")
+            asked = position.state.question if task is last else None  # a parked task has no result yet
+            worker_id = task.row.worker or workers.get(serial) or (asked and asked.asked_by) or ""
             started_name = agent_name(worker_id, task.task_id, task.queue)
             worker_name = started_name or worker_name
             worker = worker_id.partition("@")[0]
@@ -271,9 +282,9 @@ class CardMaker:
             sent_back=max(0, last_round - len(agentless_rounds)),
             issue=self._brief(first).forge_issue,
             pull_request=self._pull_request(chain),
-            can_retry=last.row.state in FAILED,
+            can_retry=last.row.state in FAILED and not chain.is_still_landed,
             can_cancel=last.row.state not in ENDED,
-            landed=chain.landed,
+            landed=chain.shown_landed,
             worker=worker_name,
             is_unmeasured=any(task.row.serial not in self._spending for task in paid)
             or any(spent.unpriced for spent in spending if spent),
@@ -415,11 +426,12 @@ def _work(tx: Transaction, chain: Chain[CardTask]) -> Work | None:
     finished = [task for task in chain.tasks if task.row.state == DONE]
     if not finished:
         return None
-    author = chain.landed_round.task if chain.landed_round else finished[-1]
-    outputs = by_serial(tx, "last_outputs", [author, finished[-1]])
+    author = chain.shown_round.task if chain.shown_round else finished[-1]
+    newest = author if chain.is_still_landed else finished[-1]
+    outputs = by_serial(tx, "last_outputs", [author, newest])
     works = {serial: work_in(row.text) for serial, row in outputs.items()}
     changed = works.get(author.row.serial)
-    latest = works.get(finished[-1].row.serial)
+    latest = works.get(newest.row.serial)
     return replace(changed, answer=latest.answer) if changed and latest else changed or latest
 
 

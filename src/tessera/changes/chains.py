@@ -147,14 +147,24 @@ class Chain(Generic[M]):
 
     @property
     def landed_round(self) -> LandedRound[M] | None:
-        """The round of the newest commit if the change is landed, unless retention has removed that."""
-        is_known = (self.status is Status.LANDED or self.is_still_landed) and not self.has_expired
+        """The round of the newest commit if the status is `LANDED`, unless retention has removed that."""
+        is_known = self.status is Status.LANDED and not self.has_expired
         return self.landed_rounds[-1] if self.landed_rounds and (is_known or self.has_new_commit) else None
 
     @property
     def landed(self) -> Landed | None:
         """The outcome of `landed_round`."""
         return self.landed_round.outcome if self.landed_round else None
+
+    @property
+    def shown_round(self) -> LandedRound[M] | None:
+        """The round whose commit people are shown: `landed_round`, or the one before a stopped follow-up."""
+        return self.landed_rounds[-1] if self.is_still_landed else self.landed_round
+
+    @property
+    def shown_landed(self) -> Landed | None:
+        """The outcome of `shown_round`."""
+        return self.shown_round.outcome if self.shown_round else None
 
     @property
     def has_new_commit(self) -> bool:

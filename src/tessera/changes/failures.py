@@ -29,6 +29,7 @@ _FAILURES: Final = (  # the most specific first
     re.compile(r"FAIL\b"),
     re.compile(r"\w*Error\b[^:]{0,30}: "),
 )
+_RULE: Final = re.compile(r"([=_-])\1{5,}")  # which would wrap on a phone
 _ASSERTION: Final = re.compile(r"E  |\w*(?:Error|Exception): ")
 _MENTION: Final = re.compile(r"(?i).*?(?:\berror|\bfail|\bpanic|\bfatal)")
 # The end of a headline with the list that `repository.checks.results.listed` writes.
@@ -71,7 +72,7 @@ def failure_in(text: str) -> Failure:
         headline = error_summary(text)
         rest = text
     output = rest.strip("\n")
-    lines = [shortened(line.rstrip(), LINE_CHARS_MAX) for line in output.splitlines() if line.strip()]
+    lines = [line[:LINE_CHARS_MAX].rstrip() for line in output.splitlines() if line.strip()]
     tests = _tests_in(lines)
     count = len(tests)
     if listed:
@@ -83,7 +84,7 @@ def failure_in(text: str) -> Failure:
             count = 1
     is_short = len(lines) <= EXCERPT_LINES_MAX and len(output) <= EXCERPT_LINES_MAX * LINE_CHARS_MAX
     return Failure(
-        shortened(headline.removesuffix(":"), OUTPUT_CHARS_MAX),
+        headline.removesuffix(":")[:OUTPUT_CHARS_MAX],
         tuple(tests[:TESTS_MAX]),
         count,
         output if is_short else "\n".join(_failing_part(lines)),
@@ -106,7 +107,7 @@ def _tests_in(lines: list[str]) -> list[str]:
 
 def _failing_part(lines: list[str]) -> list[str]:
     """Return the lines around the first failure, or else the last ones. Passing tests are left out."""
-    lines = [line for line in lines if not _PASSED.search(line)] or lines
+    lines = [_RULE.sub(r"\1\1\1", line) for line in lines if not _PASSED.search(line)] or lines
     for pattern in (_ASSERTION, *_FAILURES, _MENTION):
         for number, line in enumerate(lines):
             if pattern.match(line.strip()) and not _NOISE.match(line):

@@ -155,6 +155,14 @@ class Loader:
         self.add(rows)
         return is_complete
 
+    def add_active_landings(self) -> None:
+        """Load the changes of up to `TASKS_MAX` landings that are queued or running."""
+        queues = json_text([number for number, name in self._names.items() if name not in self.queues])
+        filters = dict(
+            queues=queues, states=json_text([LEASED, READY]), kind=None, effect=None, awake_at=None
+        )
+        self.add(self.tx.all("earliest_tasks_of", after=0, limit=TASKS_MAX, **filters))
+
     def add(self, rows: Iterable[TaskRow]) -> None:
         """Load the tasks in `rows` and all related tasks: earlier tries, retries and merge tasks."""
         while new := self._keep(rows):

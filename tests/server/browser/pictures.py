@@ -10,7 +10,7 @@ from typing import Any
 from playwright.sync_api import Browser, Page, expect
 
 from tests.server.browser.conftest import chromium, sign_in, visit
-from tests.server.browser.sample import fill
+from tests.server.browser.sample import fill, fill_with_jobs
 from tests.server.browser.sample_job import sample_job
 from tests.server.running import HOST, serving
 
@@ -19,7 +19,11 @@ DESKTOP: dict[str, Any] = {"viewport": {"width": 1_440, "height": 900}, "color_s
 PHONE: dict[str, Any] = {"viewport": {"width": 390, "height": 780}, "color_scheme": "dark"}
 QUALITY = 88
 # These pictures have twice the resolution. Each has its own width, and ends just below an element.
-CROPPED = {"/admin/team": (1_440, ".lanes"), "/admin/tasks/report/workflow": (1_280, ".timeline-key")}
+CROPPED = {
+    "/": (1_200, ".rest-of-jobs"),
+    "/admin/team": (1_440, ".lanes"),
+    "/admin/tasks/report/workflow": (1_280, ".timeline-key"),
+}
 PAGES = {
     "overview": "/admin",
     "team": "/admin/team",
@@ -42,7 +46,18 @@ def main() -> None:
             paths = ["/admin", "/admin/tasks?state=dead", f"/work/tasks/{task}", "/admin/workers"]
             phones = _take_screenshots(browser, address, service.admin, paths, PHONE)
             (DIRECTORY / "phone.webp").write_bytes(_side_by_side(browser, phones))
+        (DIRECTORY / "jobs.webp").write_bytes(first_page_picture(browser))
         (DIRECTORY / "job.webp").write_bytes(job_picture(browser))
+
+
+def first_page_picture(browser: Browser) -> bytes:
+    """Photograph the jobs with which a team's first page begins."""
+    with tempfile.TemporaryDirectory() as directory:
+        fill_with_jobs(Path(directory) / "store.db")
+        with serving(Path(directory)) as service:
+            address = f"http://{HOST}:{service.port}"
+            (picture,) = _take_screenshots(browser, address, service.admin, ["/"], DESKTOP)
+    return picture
 
 
 def job_picture(browser: Browser) -> bytes:
@@ -80,7 +95,7 @@ def _picture(page: Page, path: str) -> bytes:
     page.set_viewport_size({"width": width, "height": 1_600})
     last = page.locator(selector).bounding_box()
     assert last is not None
-    height = round(last["y"] + last["height"]) + 20
+    height = round(last["y"] + last["height"]) + 14
     picture = _webp(page, clip={"x": 0, "y": 0, "width": width, "height": height, "scale": 2})
     page.set_viewport_size(DESKTOP["viewport"])
     return picture

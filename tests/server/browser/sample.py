@@ -10,14 +10,17 @@ from __future__ import annotations
 import heapq
 import math
 import random
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from itertools import count
 from pathlib import Path
 from typing import Any
 
 import tessera
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import real_runtime
+from tests.server.pages import job_sample
+from tests.server.pages.job_sample import SampleJobs
 from tests.support import team_store
 
 Activity = Iterator[float]  # yields the seconds that pass between its operations
@@ -74,12 +77,24 @@ TRANSCRIPT = (
 
 def fill(path: Path, tasks: int = 3_000) -> None:
     """Create the store, with about `tasks` finished tasks."""
+    _record(path, lambda store: History(store).activities(tasks))
+
+
+def fill_with_jobs(path: Path) -> None:
+    """Create a store that has only a lead's jobs, three of which need the user."""
+    _record(
+        path, lambda store: [(job_sample.SECONDS, job_sample.five_jobs(SampleJobs(store, TEAM_QUEUE), {}))]
+    )
+
+
+def _record(path: Path, activities: Callable[[tessera.Tessera], Iterable[tuple[float, Activity]]]) -> None:
+    """Run activities under a simulated clock. Each comes with the seconds ago that it starts."""
     runtime = real_runtime()
     end = runtime.now_us()
     now = end - DAYS * 24 * HOUR * 1_000_000
     with tessera.open(str(path), runtime=replace(runtime, now_us=lambda: now, scripted=True)) as store:
         order = count()
-        due = [(end - int(ago * 1e6), next(order), work) for ago, work in History(store).activities(tasks)]
+        due = [(end - int(ago * 1e6), next(order), work) for ago, work in activities(store)]
         heapq.heapify(due)
         while due and due[0][0] <= end:
             at, _, work = heapq.heappop(due)

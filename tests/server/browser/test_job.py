@@ -25,13 +25,14 @@ def test_a_user_follows_a_job_and_answers_its_questions(tmp_path: Path, browser:
         sign_in(page, service.admin)
         for first_page in ("/admin/team", "/admin"):
             visit(page, first_page)
+            expect(page.locator(".job-list.waiting li")).to_contain_text(["Your answer"])
             page.get_by_role("link", name="Add CSV export and 4 more tasks").click()
         rows = page.locator(".job-tree > li")
         messages = page.locator(".job-messages > li")
         commit = job.project.git("log", "-1", "--format=%H", "--", "export.py")[:12]
 
         author = f"sonnet#{job.ids['export'][-4:]}"
-        export = rf"reviewer approved\s*Diff\s*Commit {commit} in main\s*{author}\s*Landed\s*\$0\.62\+"
+        export = rf"reviewer approved\s*Diff\s*Commit {commit} in main\s*exit 0 passed[^#]*{author}\s*Landed\s*\$0\.62\+"
         expect(rows.first).to_contain_text(re.compile(export))
         expect(rows.nth(3)).to_contain_text(re.compile(r"Level 2: .*opencode-1\s*Done\s*not measured", re.S))
         expect(page.locator(".flow-summary")).to_contain_text("$0.89+")

@@ -2,16 +2,13 @@
 
 import os
 import re
-import shlex
 from types import SimpleNamespace
 
 import pytest
-from click.testing import CliRunner
 
 import tessera
 from tessera.access import sign_in
 from tessera.api.untrusted import attributed
-from tessera.cli.message.mail import reply
 from tessera.core.errors import InvalidRequest
 from tessera.core.system.identity import user_name
 from tessera.core.task_addresses import recipient_of
@@ -19,6 +16,7 @@ from tessera.messages import Mail
 from tessera.monitoring.triage.agent_list import AgentList
 from tessera.monitoring.triage.models import AgentView
 from tessera.server.pages import local_user
+from tessera.team.joined.mail_recipients import USER_ID
 from tests.server.pages.page_parts import table
 from tests.server.pages.team_sample import ANSWER, CLAUDE, CODEX, serving_team
 from tests.server.pages.ui_client import Page, UiClient, parked
@@ -153,7 +151,6 @@ def test_mail_is_shown_only_to_the_user_who_runs_the_service(service, ui_client,
     shown = main_view(ui_client(link_of(service, user_name())), path)
     assert "The staging database is full." in shown
     assert re.search(r"From claude-2, (just now|\d+ (s|min) ago)", shown)
-    assert re.search(r"tessera mail reply \S+\.md", shown)
 
     namesake = service.key(name=sign_in.key_name(user_name()), scopes=["admin", "store"])
     for key in (service.admin, namesake, service.key(scopes=["view"]), link_of(service, "another-user")):
@@ -161,14 +158,25 @@ def test_mail_is_shown_only_to_the_user_who_runs_the_service(service, ui_client,
         assert not any(word in page for word in ("staging", "Disk space", "Mail for you"))
 
 
-def test_the_shown_command_replies(service, ui_client):
-    shown = ui_client(link_of(service, user_name())).get("/admin").text
-    arguments = shlex.split(re.search(r'tessera mail (reply \S+ ".*")', shown)[1])
+@pytest.mark.parametrize("action", ["reply", "read"])
+def test_only_that_user_can_answer_mail_or_mark_it_as_read(service, ui_client, action):
     catalog = str(service.store.parent / "catalog")
-    result = CliRunner().invoke(reply, arguments[1:], env={"TESSERA_CATALOG": catalog})
-    assert result.exit_code == 0, result.output
     with Mail(catalog) as mail:
-        assert [each.subject for each in mail.ls(CLAUDE)] == ["re: Disk space"]
+        filename = mail.send(CLAUDE, USER_ID, "May I?", subject=action)
+    path = f"/work/mail/{filename}/{action}"
+    stranger = ui_client(service.admin)
+    stranger.post(path, stranger.get("/work").form("/work/sign-out") | {"text": "Yes"}, 404)
+    ui = ui_client(link_of(service, user_name()))
+    if action == "reply":
+        assert "must not be blank" in ui.send("/work", path, 400, text="  ").text
+
+    ui.send("/work", path, text="Yes")
+    assert "May I?" not in ui.get("/work").text
+    with Mail(catalog) as mail:
+        replies = [
+            each.body for each in mail.ls(CLAUDE, include_body=True) if each.subject == f"re: {action}"
+        ]
+    assert [body.strip() for body in replies] == (["Yes"] if action == "reply" else [])
 
 
 def test_mail_is_not_sent_to_another_machine_or_user(monkeypatch):

@@ -164,7 +164,7 @@ def test_the_job_shows_the_attempts_side_by_side(team, project, lead):
     page = team.web_ui().http.get(f"/admin/tasks/{first}/workflow").text
     table = page.partition('class="attempts"')[2].partition("</table>")[0]
 
-    for fact in ("Exports &lt;rows&gt;.", "</code> passed", "1 file, +1 -0", "0.25", "Review and pick"):
+    for fact in ("Exports &lt;rows&gt;.", "</code> passed", "<summary>1 file", "0.25", ">Approve<"):
         assert table.count(fact) == 2
     assert f"tessera try {second}" in table
     assert project.run("show", first).count("1 file, +1 -0, check passed") == 2

@@ -113,7 +113,8 @@ def _waiting_tasks(tx: Transaction, caller: Caller) -> tuple[dict[str, str], boo
         origin = value_of(chain.tasks[0].row.labels, ORIGIN)
         if origin and (position := positions.of(chain)).state.need:
             found.append((position.state.need is Need.RETRY, position.since, origin, chain.tasks[0].task_id))
-    return {origin: task_id for _, _, origin, task_id in sorted(found)}, len(rows) >= CANDIDATES_MAX
+    found.sort(key=lambda entry: entry[:2])
+    return {origin: task_id for _, _, origin, task_id in found}, len(rows) >= CANDIDATES_MAX
 
 
 def _others(

@@ -40,6 +40,7 @@ from tessera.storage.port import Transaction
 DOCUMENT_CHARS_MAX: Final = 200_000  # a longer input is not read, and only the start of a longer output
 TEXT_CHARS_MAX: Final = 2_000  # of a message
 _FAILED: Final = "failed at"
+_NOT_LANDED: Final = "could not land"
 _SENT_BACK: Final = "sent back"
 _BLOCKED: Final = "blocked"
 # The start of an output's text or of its field `answer`, in JSON that has been cut off.
@@ -127,7 +128,7 @@ def job_page(tx: Transaction, runtime: Runtime, caller: Caller, request: AskJob)
 def _facts(job: Job, member: Member) -> TaskFacts:
     card = job.cards[member]
     chain = job.chains[member]
-    landing = chain.landed_round.landing if chain.landed_round else chain.landing
+    landing = chain.shown_round.landing if chain.shown_round else chain.landing
     has_failed = card.position.state.need in (Need.RETRY, Need.UNBLOCK) and card.position.note
     return TaskFacts(
         card,
@@ -139,7 +140,11 @@ def _facts(job: Job, member: Member) -> TaskFacts:
 def _messages(job: Job, members: dict[str, Member], said: list[_Said]) -> Iterator[Message]:
     for at, task_id, verb, author, text in said:
         member = members[task_id]
-        failure = failure_in(text) if verb in (_FAILED, _SENT_BACK, _BLOCKED) and text.strip() else None
+        failure = (
+            failure_in(text)
+            if verb in (_FAILED, _NOT_LANDED, _SENT_BACK, _BLOCKED) and text.strip()
+            else None
+        )
         yield Message(
             at,
             member.task_id,
@@ -219,7 +224,7 @@ def _results(job: Job, query: dict[str, Any]) -> Iterator[_Said]:
         task = job.loader.tasks[row.serial]
         author = row.worker if task.queue in job.loader.queues else None  # no agent works on a landing
         if not row.ok:
-            yield row.submitted_at, task.task_id, _FAILED, author, row.error or ""
+            yield row.submitted_at, task.task_id, _FAILED if author else _NOT_LANDED, author, row.error or ""
         elif task.queue in job.loader.queues:
             yield row.submitted_at, task.task_id, "finished", author, _words(row.output.encode())
 

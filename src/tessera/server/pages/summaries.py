@@ -15,7 +15,7 @@ _BLOCK_OR_LINK: Final = re.compile(r"<(?!/?(?:strong|em|code|s)>)")
 
 
 def inline(content: str) -> Markup:
-    """Render Markdown's emphasis and code on one line. A text with other markup, such as a link, stays text."""
+    """Render Markdown's emphasis and code on one line. With other markup, such as a link, it stays text."""
     line = " ".join(content.split())
     paragraph = _PARAGRAPH.fullmatch(markdown(line))
     if paragraph is None or _BLOCK_OR_LINK.search(paragraph[1]):

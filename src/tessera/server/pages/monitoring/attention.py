@@ -6,7 +6,7 @@ A *dead* task has failed permanently. `Guarded` wraps a query in the check of th
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from http import HTTPStatus
 from typing import Any, Final
@@ -16,8 +16,9 @@ from msgspec.structs import asdict, replace
 from tessera import models
 from tessera.access import grants
 from tessera.access.guard import Guarded
+from tessera.changes.cards import Card, awaiting_approval
 from tessera.changes.destinations import Destinations, destinations
-from tessera.changes.names import with_landings
+from tessera.changes.names import LANDING_QUEUE_SUFFIX, author_name, with_landings
 from tessera.core.documents.decoding_errors import nearest
 from tessera.core.errors import NotFound, TesseraError
 from tessera.core.limits import PARKED_SHOWN_MAX, SECOND_US
@@ -31,6 +32,7 @@ from tessera.monitoring.agent_reasons import AgentReasons
 from tessera.monitoring.triage.agent_list import GONE, AgentList
 from tessera.monitoring.triage.filters import Handled, all_handled
 from tessera.monitoring.triage.search import root_causes
+from tessera.monitoring.triage.ui_queries import paused_until
 from tessera.queue import dashboard_queries
 from tessera.server.http.responses import Response
 from tessera.server.pages import local_user
@@ -45,6 +47,8 @@ LABELS = Guarded(dashboard_queries.task_labels, None)
 ROOT_CAUSES = Guarded(root_causes, None)
 HANDLED = Guarded(all_handled, None)
 DESTINATIONS = Guarded(destinations, None)
+_PULL_REQUESTS = Guarded(awaiting_approval, None)
+_PAUSED_UNTIL = Guarded(paused_until, None)
 StallReader = Callable[[], Sequence[attention.Finding]]  # says why started agents make no progress; blocks
 
 
@@ -58,16 +62,18 @@ class Attention(attention.Report, frozen=True):
     more_failures: bool
     questions: dashboard_queries.ParkedTasks
     open_questions: list[models.Question]  # non-blocking questions, whose workers keep running
-    askers: dict[str, str | None]  # by the id of a parked task
+    asked: dict[str, models.Question]  # by the id of a parked task
     unlisted_parks: int  # parked tasks whose question was not read, or was not stored by an early release
     busy_workers: list[models.WorkerView]
-    paused: set[str]
+    paused: set[str]  # until they are resumed
+    paused_until: Mapping[str, str | None]  # also the queues that are paused for a time
     health: models.Health  # with the counts of `shown_counts`
     dismissed: dict[str, int]  # by queue
     destinations: Destinations
     agents: AgentList
     as_of: str
     teams: tuple[str, ...] = ()  # the names of the teams that the key can see
+    pull_requests: Sequence[Card] = ()  # that wait for the user on their forge
     stalls: Sequence[attention.Finding] = ()  # of started agents, which every page shows
     mail: Sequence[Any] = ()  # never cached, because it depends on the connection as well as the key
 
@@ -106,7 +112,7 @@ class Attention(attention.Report, frozen=True):
         The navigation bar shows this number as a badge. It equals the sum of the counts in the headings of
         the overview page.
         """
-        return self.count + self.unlisted_parks + len(self.stalls) + len(self.mail)
+        return self.count + self.unlisted_parks + len(self.pull_requests) + len(self.stalls) + len(self.mail)
 
 
 class AttentionCache:
@@ -205,22 +211,27 @@ class AttentionCache:
                 workers=workers,
             ),
         )
+        teams = tuple(with_landings(visible_queues))
+        landings = (health.queues[name + LANDING_QUEUE_SUFFIX] for name in teams)
+        is_landing = any(queue.ready or queue.leased for queue in landings)
         return Attention(
             **asdict(report),
             failures=failures.failures,
             more_failures=failures.next is not None,
             questions=parked,
             open_questions=non_blocking,
-            askers={question.task_id: question.asked_by for question in blocking},
+            asked={question.task_id: question for question in blocking},
             unlisted_parks=len(parks) - len(blocking),
             paused=paused,
+            paused_until=await self._actions.read(request, _PAUSED_UNTIL, None),
             busy_workers=[worker for worker in workers.workers if worker.tasks],
             health=shown_health,
             agents=agents,
             dismissed={name: handled.dismissed[name] for name in visible_queues},
             destinations=await self._actions.read(request, DESTINATIONS, None),
             as_of=failures.as_of,
-            teams=tuple(with_landings(visible_queues)),
+            teams=teams,
+            pull_requests=await self._actions.read(request, _PULL_REQUESTS, None) if is_landing else (),
             stalls=stalls,
         )
 
@@ -278,6 +289,14 @@ def _may_answer(request: PageRequest, question: models.Question) -> bool:
     return covered and (caller.admin or caller.key_id != question.asked_key)
 
 
+class _PageAgents(AgentList):
+    """Names a task's agent as its card does. A page has the worker's full name in a tooltip."""
+
+    def short_name(self, name: str | None, task_id: str = "", queue: str | None = None) -> str:
+        short = super().short_name(name, task_id, queue)
+        return author_name(short, task_id, queue) if task_id else short
+
+
 async def read_agents(actions: PageActions, request: PageRequest) -> AgentList:
     """List the agents. Those that ran on the service's own system count as gone as soon as they exit."""
     joined: models.JoinedAgents = await actions.read(request, "joined_agents", Nothing())
@@ -285,4 +304,4 @@ async def read_agents(actions: PageActions, request: PageRequest) -> AgentList:
         replace(agent, state=GONE) if has_exited(agent.machine, agent.pid) else agent
         for agent in joined.agents
     )
-    return AgentList(agents, workers=joined.workers or ())
+    return _PageAgents(agents, workers=joined.workers or ())

@@ -16,7 +16,7 @@ from msgspec import Raw
 from msgspec.json import encode
 
 from tessera.core.errors import InvalidRequest
-from tessera.queue.parking.input_schema import validate_input
+from tessera.queue.parking.input_schema import is_blank, validate_input
 from tessera.server.pages.questions.schema_form import TEXTS, Field
 
 Form = Mapping[str, list[str]]
@@ -132,6 +132,8 @@ def _value(field: Field, texts: list[str]) -> bytes:
         lines = filter(None, map(str.strip, text.split("\n")))
         return _valid(field, encode([Raw(_value(field.parts[0], [line])) for line in lines]))
     if field.widget in TEXTS:
+        if field.needs_value and is_blank(text):
+            raise InvalidRequest("must not be blank")
         return _valid(field, encode(texts[0]))
     if field.widget in ("date", "instant"):
         return _valid(field, encode(_time(field, text)))

@@ -6,6 +6,7 @@ until the answer arrives. A task's parks are numbered, so that an answer cannot 
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
@@ -25,7 +26,7 @@ from tessera.queue.parking import input_schema
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.monitoring.attention import LABELS, TITLES, read_questions
-from tessera.server.pages.page_request import PageRequest, check_query, redirect
+from tessera.server.pages.page_request import PageRequest, check_query, done, redirect
 from tessera.server.pages.questions import form_answers, reviews, schema_form
 from tessera.server.pages.rendering import path_of, seconds_between, yes_or_no
 
@@ -91,6 +92,7 @@ class Work(Handlers):
             params = Resume(task_id=parked.view.task_id, input=Raw(answer), park=park)
             await self._actions.write(request, "resume", params)
         except InvalidRequest as error:
+            _raise_unless_own_page(request, error)
             return await self._parked_page(request, parked, request.form_value("mode"), error.detail)
         self._attention.invalidate(request)
         queue = request.form_value("queue")
@@ -111,10 +113,11 @@ class Work(Handlers):
             params = models.AnswerQuestion(question_id=question.question_id, answer=answer)
             await self._actions.write(request, "answer", params)
         except InvalidRequest as error:
+            _raise_unless_own_page(request, error)
             return await self._question_page(request, question, request.form_value("mode"), error.detail)
         self._attention.invalidate(request)
         if job := request.form_value("job"):
-            return redirect(path_of("admin", "tasks", job, "workflow"))
+            return done(request, path_of("admin", "tasks", job, "workflow"), "Answer sent.")
         if "queue" in request.form:  # only the list's forms have it
             shown = {"queue": request.form_value("queue"), "question": question.question_id}
             return redirect(path_of("work", answered=question.task_id, **shown))
@@ -219,6 +222,12 @@ class Work(Handlers):
             entered=request.form_value("input"),
             **context,
         )
+
+
+def _raise_unless_own_page(request: PageRequest, error: InvalidRequest) -> None:
+    """Leave an error to the form's page if that is a job or the list, instead of the question's own."""
+    if "job" in request.form or "queue" in request.form:
+        raise InvalidRequest(re.sub(r"^answer: ", "input: ", error.detail)) from error
 
 
 def _answer_json(request: PageRequest, schema: str | None) -> bytes:

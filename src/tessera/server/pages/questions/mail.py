@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import asyncio
 
-from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.errors import NotFound
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
-from tessera.server.pages.page_request import PageRequest, redirect
+from tessera.server.pages.page_request import PageRequest, done
 
 
 class MailActions(Handlers):
@@ -18,10 +18,7 @@ class MailActions(Handlers):
 
     async def reply(self, request: PageRequest) -> Response:
         """Send a reply to a message's author, and mark the message as read."""
-        text = request.form_text("text")
-        if not text:
-            raise InvalidRequest("text: the reply is blank, so nothing was sent")
-        return await self._close(request, text)
+        return await self._close(request, request.required_text("text"))
 
     async def mark_read(self, request: PageRequest) -> Response:
         """Move a message to the user's archive."""
@@ -32,7 +29,8 @@ class MailActions(Handlers):
         if all(message.filename != filename for message in await self._attention.unread_mail(request)):
             raise NotFound("this message is not among your unread mail: reload the page")
         await asyncio.to_thread(_archive, filename, reply)
-        return redirect("/work" if request.form_value("next") == "/work" else "/admin")
+        path = "/work" if request.form_value("next") == "/work" else "/admin"
+        return done(request, path, "Reply sent." if reply else "Marked as read.")
 
 
 def _archive(filename: str, reply: str) -> None:

@@ -18,6 +18,7 @@ from tessera import models
 from tessera.access.guard import Guarded
 from tessera.changes.names import LANDING_QUEUE_SUFFIX, original_id
 from tessera.changes.transcripts import Recent
+from tessera.changes.work import work_in
 from tessera.core import text_tasks
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.limits import MESSAGES_PER_PAGE_MAX, NOTES_SHOWN_MAX
@@ -34,6 +35,7 @@ from tessera.monitoring.workflows.members import Workflow, counts
 from tessera.queue import dashboard_queries
 from tessera.queue.models import TaskRef
 from tessera.server.http.responses import Response
+from tessera.server.pages import diff_views
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.monitoring.attention import LABELS
 from tessera.server.pages.page_request import PageRequest, check_query, query_number
@@ -56,7 +58,7 @@ class TaskPage(Handlers):
 
     async def show(self, request: PageRequest) -> Response:
         """Show a task, beginning with its outcome."""
-        check_query(request.fields, "since", "did", "change", "messages", "whole")
+        check_query(request.fields, "since", "did", "change", "messages", "whole", *diff_views.QUERY)
         read = self._actions.read
         ref = TaskRef(task_id=request.task_id())
         params = dashboard_queries.TaskPageRequest(ref.task_id, query_number(request.fields, "since"))
@@ -92,6 +94,8 @@ class TaskPage(Handlers):
         changes = await change_states(self._actions, request, [current.task_id] if is_change else [])
         # A round of rework repeats the input of the task that was delegated.
         first_id = task.task_id if task.kind == LANDING_KIND else original_id(task.task_id)
+        answer = latest_try["latest_result"] or result
+        work = work_in(answer.output) if answer else None
         parks = {question.park for question in question_page.questions}
         return await self._attention.page(
             request,
@@ -101,7 +105,9 @@ class TaskPage(Handlers):
             about=about_task,
             error=error,
             traceback=(traceback or "").strip().removesuffix(error or "").rstrip(),
-            result=result,
+            answer=answer,
+            work=work,
+            diff_view=await diff_views.of_work(self._actions, request, work),
             words_field=text_tasks.WORDS if text_tasks.is_text(task.labels) else None,
             sender=sender_of((await read(request, LABELS, [first_id])).get(first_id)),
             is_whole=bool(request.fields.get("whole")),

@@ -1,6 +1,7 @@
 """The board that tracks coding agents' tasks (`/admin/team`), with one card per task.
 
 This module also has each task's detail page, and the actions that steer, redo, retry and cancel tasks.
+The page of a job uses the same actions.
 
 A card stands for a *change*: the user's task, any further rounds of an agent's work, and the *landings* that
 review and merge its branch. Together these tasks form a `chain`. A `verdict` here is what git shows of landed
@@ -20,6 +21,7 @@ from tessera import models
 from tessera.access import grants
 from tessera.access.guard import Guarded
 from tessera.changes import cards, problems, steering
+from tessera.changes.acceptance import ACCEPT
 from tessera.changes.cancelling import Canceller
 from tessera.changes.cards import AskBoard, Board
 from tessera.changes.git_history import landed
@@ -30,10 +32,12 @@ from tessera.core.errors import InvalidRequest, InvalidState
 from tessera.library import Tessera
 from tessera.queue.models import TaskRef
 from tessera.server.http.responses import Response
+from tessera.server.pages import diff_views
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.monitoring.attention import DESTINATIONS
-from tessera.server.pages.page_request import PageActions, PageRequest, check_query, redirect, with_store
+from tessera.server.pages.page_request import PageActions, PageRequest, check_query, done, with_store
 from tessera.server.pages.rendering import path_of
+from tessera.server.pages.task_pages.job_list import FIRST_JOBS, JOBS
 from tessera.server.pages.task_pages.transcripts import RECENT, by_attempt
 
 COLUMN_CARDS_MAX: Final = 10
@@ -41,6 +45,7 @@ PAGE_CARDS_MAX: Final = 100  # on the page of one stage
 _PAGE: Final = re.compile(r"[1-9][0-9]{0,5}")
 _BOARD = Guarded(cards.board, None)
 _DETAILS = Guarded(cards.details, None)
+_CARD = Guarded(cards.card_of, None)
 _CHANGES = Guarded(cards.changes_of, None)
 
 
@@ -67,7 +72,7 @@ async def change_states(
     """Return the state of the change that each task belongs to, if any, checked against git."""
     changes = await actions.read(request, _CHANGES, task_ids) if task_ids else {}
     landings: dict[landed.TaskIds, Landed] = {
-        (chain.tasks[0].task_id,): chain.landed for chain, _ in changes.values() if chain.landed
+        (chain.tasks[0].task_id,): chain.shown_landed for chain, _ in changes.values() if chain.shown_landed
     }
     verdicts = await asyncio.to_thread(landed.in_own_branches, actions.git, landings) if landings else {}
     states = {}
@@ -104,7 +109,7 @@ class TeamPages(Handlers):
             asked=params,
             page=int(page),
             destinations=await self._actions.read(request, DESTINATIONS, None),
-            jobs=(await self._actions.read(request, "team_jobs", models.ListTeamJobs(limit=1))).jobs,
+            jobs=None if params.stage else await self._actions.read(request, JOBS, FIRST_JOBS),
             added=fields.get("added"),
             warnings=await self._forge_questions(request, board),
         )
@@ -142,8 +147,8 @@ class TeamPages(Handlers):
         A follow-up task, such as merging an agent's branch, has no page of its own. A request for a follow-up
         task gets the original task's page.
         """
-        check_query(request.fields)
-        details = await self._details(request)
+        check_query(request.fields, *diff_views.QUERY)
+        details: cards.Details = await self._actions.read(request, _DETAILS, TaskRef(request.task_id()))
         recent = await self._actions.read(request, RECENT, TaskRef(task_id=details.card.task_id))
         verdict = (await self._verdicts([details.card])).get(details.card.task_id)
         notes = [
@@ -160,72 +165,88 @@ class TeamPages(Handlers):
             verdict=verdict,
             stage=landed.shown_stage(details.card.position.stage, verdict),
             work=details.work,
+            diff_view=await diff_views.of_work(self._actions, request, details.work),
             transcripts=[(step, by_attempt(step.entries)) for step in recent],
         )
 
     async def retry(self, request: PageRequest) -> Response:
-        """Retry a coding agent's failed task, or the failed merge of its branch.
+        """Retry a failed or cancelled task, or the merge of its branch. Its agent receives the form's advice.
 
-        Nothing happens if the task has already been retried.
+        Without advice, nothing happens if the task has already been retried.
         """
-        card = (await self._details(request)).card
-        if card.can_retry:
-            params = models.RequeueTasks(task_ids=[card.last_id])
-            result: models.Requeued = await self._actions.write(request, "requeue_tasks", params)
-            if not result.requeued and (await self._details(request)).card.last_id == card.last_id:
-                raise InvalidState(result.passed_over[card.last_id])
-        return self._redirect_back(request, card)
+        card = await self._card(request)
+        advice = request.form_text("text")
+        if not card.can_retry and advice:
+            raise InvalidState("the task was already retried, so your advice was not sent")
+        if not card.can_retry:
+            return self._done(request, card, "The task was already retried.")
+        try:
+            await with_store(
+                self._actions, request, lambda store, name: steering.retry(store, card.last_id, advice, name)
+            )
+        except InvalidState:
+            if advice or (await self._card(request)).last_id == card.last_id:
+                raise
+        return self._done(request, card, "Retrying with your advice." if advice else "Retrying.")
 
     async def cancel(self, request: PageRequest) -> Response:
-        """Cancel a coding agent's task.
-
-        If the agent's branch is already being revised or merged, that revision or merge is cancelled.
-        """
-        card = (await self._details(request)).card
+        """Cancel a task at any stage. A failed one is dismissed, so that it does not need the user."""
+        card = await self._card(request)
         if card.can_cancel:
-            reason = "Cancelled on the team board"
+            reason = f"Cancelled on {'the page of its job' if 'job' in request.form else 'the team board'}"
             await with_store(
                 self._actions, request, lambda store, _: Canceller(store, reason).cancel(card.last_id)
             )
+        elif card.position.stage is Stage.FAILED:
+            await with_store(self._actions, request, lambda store, _: store.dismiss_tasks([card.last_id]))
         elif card.position.stage is not Stage.CANCELLED:
             raise InvalidState("the task has already ended, so it was not cancelled")
-        return self._redirect_back(request, card)
+        return self._done(request, card, "Task cancelled.")
 
     async def decide(self, decision: str, request: PageRequest) -> Response:
         """Accept or refuse a task that changed nothing. The path names the landing that asked."""
-        card = (await self._details(request)).card
+        card = await self._card(request)
         ask = card.position.ask
         if not (ask and ask.is_acceptance and ask.task_id == request.task_id()):
             raise InvalidState("this result is no longer waiting to be accepted: reload the task's page")
         params = models.AnswerQuestion(question_id=ask.question_id, answer=msgspec.Raw(f'"{decision}"'))
         await self._actions.write(request, "answer", params)
-        return self._redirect_back(request, card)
+        return self._done(request, card, "Accepted." if decision == ACCEPT else "Refused.")
 
     async def tell(self, request: PageRequest) -> Response:
         """Send a message to a task's agent."""
-        return await self._steer(request, steering.tell)
+        card, delivery = await self._steer(request, steering.tell)
+        return self._done(request, card, f"Message sent. {delivery}")
 
     async def redo(self, request: PageRequest) -> Response:
         """Have an agent do a finished task again, with a comment."""
-        return await self._steer(request, steering.redo)
+        card, _ = await self._steer(request, steering.redo)
+        return self._done(request, card, "An agent will redo the task with your comment.")
 
-    async def _steer(self, request: PageRequest, action: Callable[[Tessera, str, str, str], str]) -> Response:
+    async def _steer(
+        self, request: PageRequest, action: Callable[[Tessera, str, str, str], str]
+    ) -> tuple[cards.Card, str]:
         grants.require_admin(request.caller)
-        card = (await self._details(request)).card
-        text = request.form_value("text")
-        await with_store(self._actions, request, lambda store, name: action(store, card.task_id, text, name))
-        return self._redirect_back(request, card)
+        card = await self._card(request)
+        text = request.required_text("text")
+        result = await with_store(
+            self._actions, request, lambda store, name: action(store, card.task_id, text, name)
+        )
+        return card, result
 
-    async def _details(self, request: PageRequest) -> cards.Details:
-        return await self._actions.read(request, _DETAILS, TaskRef(task_id=request.task_id()))
+    async def _card(self, request: PageRequest) -> cards.Card:
+        return await self._actions.read(request, _CARD, TaskRef(task_id=request.task_id()))
 
-    def _redirect_back(self, request: PageRequest, card: cards.Card) -> Response:
-        """Redirect to the board if the form came from there, and otherwise to the task's page."""
+    def _done(self, request: PageRequest, card: cards.Card, result: str) -> Response:
+        """Show a result on the job or the board if the form came from there, or else on the task's page."""
         self._attention.invalidate(request)
+        if job := request.form_value("job"):
+            return done(request, path_of("admin", "tasks", job, "workflow"), result)
         boards = [
             path_of("admin", "team", queue=queue, stage=stage)
             for queue in (None, card.queue)
             for stage in (None, *Stage)
         ]
         next_path = request.form_value("next")
-        return redirect(next_path if next_path in boards else path_of("admin", "team", "tasks", card.task_id))
+        path = next_path if next_path in boards else path_of("admin", "team", "tasks", card.task_id)
+        return done(request, path, result)

@@ -24,6 +24,7 @@ from tessera.monitoring.workflows.jobs import STAGES
 from tessera.monitoring.workflows.members import URGENCY, Member, Workflow, by_urgency, counts, workflow
 from tessera.queue.models import TaskRef
 from tessera.server.http.responses import Response
+from tessera.server.pages import diff_views
 from tessera.server.pages.page_request import PageRequest, check_query, query_number, redirect
 from tessera.server.pages.questions import inbox
 from tessera.server.pages.rendering import path_of
@@ -87,11 +88,13 @@ class WorkflowPage(RetryHandlers):
         ask = AskJob(flow, *sizes, "landed" if stage == MISSING else stage)
         page: JobPage = await self._actions.read(request, _JOB, ask)
         page = page._replace(job=await asyncio.to_thread(jobs.checked, page.job, self._actions.git))
+        questions = [task.question for task in page.waiting if task.question]
         return await self._attention.page(
             request,
             "workflow_job.html",
             **page._asdict(),
             flow=flow,
+            wholes=await diff_views.of_reviews(self._actions, request, questions),
             stage=stage,
             more=show_all,
             path=path_of("admin", "tasks", request.task_id(), "workflow"),
