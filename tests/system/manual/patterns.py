@@ -77,6 +77,7 @@ CODECS = """[type(each).__name__ for each in await context.step("make", make_obj
 INVOICE = Pattern(guide("waits"), "def invoice", [], "overdue", ("invoice",))
 
 PATTERNS = [
+    Pattern("README.md", "def count", [], 3, ("count", "one two three")),
     Pattern(
         guide("steps"),
         "fetch_orders",
@@ -146,7 +147,7 @@ PATTERNS = [
     Pattern(guide("failures"), "finally:", ["analyse", "delete"], "<2>", extra_steps={"analyse": ["delete"]}),
     Pattern(guide("agent-workflows"), "# bugs.py", ["agent"], COMMIT, ("fix", "slow")),
     Pattern(guide("agent-workflows"), "# migrate.py", ["agent"] * 3, [COMMIT] * 2, ("migrate", "requests")),
-    Pattern(guide("agent-workflows"), "# reviewed.py", ["agent"] * 2, COMMIT, ("build", "cache")),
+    Pattern(unlisted("reviewed-workflow"), "# reviewed.py", ["agent"] * 2, COMMIT, ("build", "cache")),
     CHAT,
     replace(CHAT, phrase="stoppable=True", call=("assistant",)),
     INVOICE,
