@@ -94,3 +94,37 @@ def test_a_limit_on_tokens_replaces_the_ceiling(family: Family) -> None:
     report(family, lease_for(family, "a"), 5_000_000, None)
 
     assert enqueue(family, "a") == claimed(family)
+
+
+def split_after_a_wait_for_budget(family: Family) -> str:
+    """Return a task that a claim has once suspended, and whose child `part` has failed since."""
+    store = family.store
+    store.define_budget(family.queue, usd=5)
+    spend(family, 5, lease_for(family, "a"))
+    (task_id,) = enqueue(family, "a")
+    assert claimed(family) == []
+    store.define_budget(family.queue, usd=50)
+    child = {"task_id": family.child("part"), "kind": "part", "brief": {}}
+    family.worker.split(task_id, family.claim("run").fencing_token, [child])
+    family.submit(family.claim("part"), ok=False)
+    return task_id
+
+
+def test_the_retry_of_a_task_that_waited_for_budget_waits_for_its_children(family: Family) -> None:
+    task_id = split_after_a_wait_for_budget(family)
+    family.submit(family.claim("run"), ok=False)
+
+    family.store.requeue_tasks([task_id, family.child("part")])
+
+    assert claimed(family) == []
+    family.submit(family.claim("part"))
+    assert [child.state for child in family.claim("run").children] == ["done"]
+
+
+def test_a_task_that_waited_for_budget_never_starts_beside_a_retried_child(family: Family) -> None:
+    task_id = split_after_a_wait_for_budget(family)
+
+    warnings = family.store.requeue_tasks([family.child("part")]).warnings
+
+    assert task_id in warnings
+    assert [child.state for child in family.claim("run").children] == ["dead"]

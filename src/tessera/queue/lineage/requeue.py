@@ -103,9 +103,9 @@ class Succession:
             self._replace_in_waiting_tasks(tx)
         selected = self._selected.values()
         continued = {item.source.serial: item.new.task_id for item in selected if not item.from_scratch}
-        self._with_waits = {
-            continued[serial]: self._links.rows[serial] for serial in suspensions.of_tasks(tx, continued)
-        }
+        waits = suspensions.of_tasks(tx, continued)
+        self._with_waits = {continued[serial]: self._links.rows[serial] for serial in waits}
+        self._with_groups = {continued[serial] for serial in suspensions.with_groups(tx, waits)}
         self._new = [self._inherit(item) for item in selected]
         superseded = selection.cleanups.superseded.values()
         self._failed_cleanups = [row for row in superseded if row.state in FAILED]
@@ -199,13 +199,14 @@ class Succession:
         serials = {link.waiter for links in waiters.values() for link in links}
         self._links.load_rows(serials)
         waits_by_serial = suspensions.of_tasks(tx, serials)
+        with_groups = suspensions.with_groups(tx, waits_by_serial)
         rows = self._links.rows
         for origin, links in waiters.items():
             new_id = self._selected[origin].new.task_id
             for link in links:
                 waiter = rows[link.waiter]
                 waits = waits_by_serial.get(waiter.serial)
-                if waits is not None and link.is_child:
+                if link.is_child and waiter.serial in with_groups:
                     self._members.append((waiter.task_id, waiter.serial, origin, new_id))
                 elif not takes_successor(waiter, waits):
                     continue
@@ -230,7 +231,7 @@ class Succession:
         for prerequisite in selected.prerequisites:
             origin = self._links.lineages.origin(prerequisite.task.serial)
             requeued = self._selected.get(origin)
-            if prerequisite.is_child and new_id in self._with_waits:
+            if prerequisite.is_child and new_id in self._with_groups:
                 child_id = prerequisite.task.task_id if requeued is None else requeued.new.task_id
                 self._members.append((new_id, selected.source.serial, origin, child_id))
             if requeued is None or not (
@@ -242,10 +243,10 @@ class Succession:
                 self._adopt(new_id, requeued.new.task_id)
             else:
                 self._link(_NewLink(new_id, requeued.new.task_id, is_child=0), is_pending=True)
-        # A task with concurrent waits starts beside its children, and then declares what it waits for.
+        # A task with groups starts beside its children, and then declares what it waits for.
         return replace(
             selected.new,
-            pending_children=0 if new_id in self._with_waits else self._pending[new_id, True],
+            pending_children=0 if new_id in self._with_groups else self._pending[new_id, True],
             pending_deps=self._pending[new_id, False],
             depth=self._depths.setdefault(new_id, 0),
         )

@@ -319,11 +319,12 @@ class Selection:
         missed = {link.waiter: self.selected[origin] for origin, links in waiters.items() for link in links}
         waits = suspensions.of_tasks(self._tx, missed)
         rows = tasks.numbered(self._tx, missed)
+        with_groups = suspensions.with_groups(self._tx, waits)
         adopting = {
             serial
             for serial, row in rows.items()
             if takes_successor(row, waits.get(serial))
-            or (serial in parents and serial in waits and row.state not in ENDED)
+            or (serial in parents and serial in with_groups and row.state not in ENDED)
         }
         lineages.load(missed)
         unresolved = [

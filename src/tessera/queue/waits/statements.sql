@@ -4,6 +4,12 @@
 select w.serial, case when w.suspended_attempt = t.attempts then 1 else 0 end as is_suspended, w.needs_cleanup, w.awaited
 from json_each(:serials) j cross join task_waits w on w.serial = j.value cross join tasks t on t.serial = w.serial;
 
+-- name: with_groups
+-- row: Scalar
+-- List the tasks in `serials` (a JSON array) that have a group of children.
+select j.value from json_each(:serials) j
+where (select m.origin from group_members m where m.serial = j.value order by m.origin limit 1) is not null;
+
 -- name: save_waits
 -- Record that a task uses `update_waits`. `attempt` is null unless the task is being suspended.
 insert into task_waits (serial, suspended_attempt, needs_cleanup, awaited) values (:serial, :attempt, :needs_cleanup, :awaited)

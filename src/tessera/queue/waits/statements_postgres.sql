@@ -7,6 +7,12 @@ select w.serial, case when w.suspended_attempt = t.attempts then 1 else 0 end as
 from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
   join task_waits w on w.serial = j.value join tasks t on t.serial = w.serial;
 
+-- name: with_groups
+-- row: Scalar
+-- List the tasks in `serials` (a JSON array) that have a group of children.
+select j.value from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
+  join lateral (select 1 from group_members where serial = j.value order by origin limit 1) m on true;
+
 -- name: children_among
 -- row: Scalar
 -- List the tasks in `serials` (a JSON array) that are a task's own or inherited children.

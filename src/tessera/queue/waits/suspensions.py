@@ -37,6 +37,15 @@ def suspended(tx: Transaction, serials: Iterable[int]) -> set[int]:
     return {serial for serial, row in of_tasks(tx, serials).items() if row.is_suspended}
 
 
+def with_groups(tx: Transaction, serials: Iterable[int]) -> set[int]:
+    """Return those of the given tasks that run beside their children, which `update_waits` has put in groups.
+
+    Any other task waits for its children, even if it was once suspended, as a claim does for a spent budget.
+    """
+    wanted = sorted(serials)
+    return {row.value for row in tx.all("with_groups", serials=json_text(wanted))} if wanted else set()
+
+
 def mailboxes_of(row: WaitsRow | None) -> dict[str, str | None]:
     """Return the schema for each mailbox that a task waits for. Empty unless the task is suspended."""
     return msgspec.json.decode(row.awaited) if row and row.is_suspended and row.awaited else {}
