@@ -16,7 +16,7 @@ from __future__ import annotations
 import dataclasses
 import os
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import NoReturn
 
 from msgspec.structs import replace
@@ -28,7 +28,7 @@ from tessera.claims.local_log import LOCAL
 from tessera.claims.models import MadeTopic, TopicsVerified
 from tessera.claims.ordered_log import OrderedLog
 from tessera.core.canonical_json import json_text
-from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.errors import InvalidRequest, NotFound, TesseraError
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.progress import ProgressCallback, ignore_progress
 from tessera.core.rows import Numbers
@@ -45,6 +45,7 @@ from tessera.storage import store_files
 from tessera.storage.operations import run_steps
 from tessera.storage.port import Engine, Transaction
 from tessera.storage.sqlite import backup_copy
+from tessera.storage.sqlite.migrate import newest_version
 from tessera.storage.sqlite.readers import query_file
 from tessera.storage.sqlite.thread_engine import DirectEngine
 
@@ -134,7 +135,7 @@ def backup(
     """Write a snapshot of the store at `path` to `file`. The store may be in use.
 
     The snapshot is written to a temporary file, synced, verified and then renamed, so a failure leaves `file`
-    unchanged.
+    unchanged. It has the store's format, so the version that wrote the store can restore it.
 
     Raises:
         InvalidRequest: `file` is the store itself, `file` has a SQLite -wal, -shm or -journal file next to
@@ -146,7 +147,7 @@ def backup(
         backup_copy.copy(path, temporary, on_progress)
         runtime.crash_point("backup.copied")
         store_files.sync(temporary)
-        verified, numbers = query_file(temporary, runtime, _verify_copy, on_progress)
+        verified, numbers = _verify_snapshot(temporary, runtime, on_progress)
         require_sound(verified, "no backup was made because the store failed verification", unsound=unsound)
         size = os.stat(temporary).st_size
         runtime.crash_point("backup.checked")
@@ -211,6 +212,24 @@ def _begin_epoch(
             verified, "nothing was restored because the backup failed verification", unsound=unsound
         )
         return engine.submit(store_restored, previous.highest, previous.revoked).result()
+
+
+def has_older_format(path: str, runtime: Runtime) -> bool:
+    """Return True if `path` is a store that opening would upgrade."""
+    with suppress(TesseraError):  # opening it reports the problem
+        version = query_file(path, runtime, lambda tx, _: tx.one("schema_of_store").value)
+        return version is not None and version < newest_version()
+    return False
+
+
+def _verify_snapshot(path: str, runtime: Runtime, on_progress: ProgressCallback) -> tuple[Verified, Numbers]:
+    """Verify a snapshot without changing it. The checks need the current format, and so may need a copy."""
+    if not has_older_format(path, runtime):
+        return query_file(path, runtime, _verify_copy, on_progress)
+    with store_files.partial(path, runtime, 0o600) as upgraded:
+        backup_copy.copy(path, upgraded, on_progress)
+        with closing(DirectEngine(upgraded, runtime)) as engine:
+            return engine.read(_verify_copy, on_progress)
 
 
 def _verify_copy(

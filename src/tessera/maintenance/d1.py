@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
+from functools import partial
 from tempfile import TemporaryDirectory
 
 from tessera.claims.ordered_log import OrderedLog
@@ -16,7 +17,7 @@ from tessera.core.progress import ProgressCallback
 from tessera.core.rows import Numbers
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339_or_none
-from tessera.maintenance import health, migrate_store
+from tessera.maintenance import health, migrate_store, upgrade_steps
 from tessera.maintenance.backup import BaseKeeper, store_restored
 from tessera.maintenance.doctor import content_advice, diagnosis, overdue_advice, schema_advice
 from tessera.maintenance.migrate_store import rebuild_search_index
@@ -110,11 +111,17 @@ def doctor(url: str, runtime: Runtime) -> Diagnosis:
     """Check a D1 store's connection, schema and queues. Changes nothing."""
     database = Database(url, runtime)
     try:
-        advice = list(_check_schema(database))
+        version, is_partial = read_schema_state(database)
+        known = len(migrations())
+        advice = list(_check_schema(version, known, is_partial))
         times = None
         if all(item.level == "fine" for item in advice):
             times = run_query(database, health.time_figures)
             advice += [*overdue_advice(times), *run_query(database, content_advice)]
+        if version is not None and version <= known and not is_partial:
+            query = partial(run_query, database, upgrade_steps.rows_of)
+            backup = "with `tessera backup FILE` of the older version"
+            advice += upgrade_steps.of_store(upgrade_steps.StoreFacts(version, known, query, backup))
     except TesseraError as error:
         fix = "check the URL, TESSERA_D1_SECRET and `wrangler tail`, or choose another store with --store"
         advice = [Advice("database", "act", str(error), fix)]
@@ -124,9 +131,7 @@ def doctor(url: str, runtime: Runtime) -> Diagnosis:
     return diagnosis(database.shown, advice, times)
 
 
-def _check_schema(database: Database) -> Iterator[Advice]:
-    version, is_partial = read_schema_state(database)
-    known = len(migrations())
+def _check_schema(version: int | None, known: int, is_partial: bool) -> Iterator[Advice]:
     yield Advice("database", "fine", "D1 is reachable")
     if version is not None and version <= known and is_partial:
         yield Advice("store", "act", MOVE_IN_PROGRESS, FINISH_MOVE_HINT)

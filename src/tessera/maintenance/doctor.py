@@ -7,6 +7,7 @@ Each check yields `Advice(subject, level, finding, fix)`. The level is `fine`, `
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from typing import Final
 
 from tessera.access import key_expiry
@@ -16,8 +17,9 @@ from tessera.core.limits import BUSY_SECONDS_MAX, HELD_BACK_COUNTED_MAX, REAP_SE
 from tessera.core.runtime import Runtime
 from tessera.core.system.install_hints import how_to_install
 from tessera.data.recall import index
-from tessera.maintenance import health
+from tessera.maintenance import health, upgrade_steps
 from tessera.maintenance.models import Advice, Diagnosis, FileFigures, TimeFigures
+from tessera.maintenance.upgrade_steps import StoreFacts
 from tessera.monitoring.triage.models import AskFailures
 from tessera.monitoring.triage.search import failures
 from tessera.queue.dashboard_queries import AskParked, parked
@@ -53,6 +55,7 @@ def doctor(path: str, runtime: Runtime, *, patience_seconds: float = BUSY_SECOND
                 advice += query_file(path, runtime, content_advice)
             except TesseraError as error:
                 advice.append(Advice("store", "act", error.detail, "run `tessera verify` for details"))
+        advice += _upgrade_steps(facts, path, runtime)
     return diagnosis(path, advice, times, files)
 
 
@@ -79,9 +82,17 @@ def schema_advice(version: int | None, current: int, subject: str = "store") -> 
         fix = "upgrade Tessera on this machine, or restore a backup from the earlier version"
         return Advice(subject, "act", f"the store was written by a newer Tessera {versions}", fix)
     if version < current:
-        fix = "back it up first: it is upgraded automatically when this version uses it"
-        return Advice(subject, "note", f"the store was written by an older version {versions}", fix)
+        return Advice(subject, "note", f"the store was written by an older version {versions}")
     return Advice(subject, "fine", "the store's schema is up to date")
+
+
+def _upgrade_steps(facts: Facts, path: str, runtime: Runtime) -> list[Advice]:
+    if facts.schema is None or facts.schema > facts.schema_known or facts.damage:
+        return []
+    query = partial(query_file, path, runtime, upgrade_steps.rows_of)
+    backup = "with `tessera backup FILE`"
+    processes = _pids(facts.holders.present)
+    return upgrade_steps.of_store(StoreFacts(facts.schema, facts.schema_known, query, backup, processes))
 
 
 def _check_file(facts: Facts, path: str) -> Iterator[Advice]:
@@ -278,7 +289,7 @@ def _check_waiting_tasks(tx: Transaction, runtime: Runtime) -> Iterator[Advice]:
             "failures",
             "note",
             message,
-            "see why with `tessera tasks failures`, then retry with `tessera retry`",
+            "see why with `tessera failures`, then retry with `tessera retry`",
         )
     parks = parked(tx, runtime, OWNER, AskParked())
     if unanswered := len(parks.tasks):

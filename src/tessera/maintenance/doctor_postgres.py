@@ -7,12 +7,20 @@ Each check yields `Advice(subject, level, finding, fix)`. The level is `fine`, `
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
+from contextlib import closing
+from functools import partial
+from typing import Any, Final
+
+import psycopg
+from msgspec.structs import replace
 
 from tessera.core.runtime import Runtime
-from tessera.maintenance import health
+from tessera.maintenance import health, upgrade_steps
 from tessera.maintenance.doctor import content_advice, diagnosis, overdue_advice, schema_advice
 from tessera.maintenance.models import Advice, Diagnosis
+from tessera.storage.postgres.connection import translate_error
+from tessera.storage.postgres.database import Database
+from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.migrate import FINISH_MOVE_HINT, MOVE_IN_PROGRESS
 from tessera.storage.postgres.probe import Facts, probe
 from tessera.storage.postgres.rows import Server
@@ -22,7 +30,23 @@ OLD_TRANSACTION_SECONDS: Final = 600  # warn about PostgreSQL transactions older
 
 def doctor(url: str, runtime: Runtime) -> Diagnosis:
     """Check a PostgreSQL store's server settings, connections, schema and queues. Changes nothing."""
-    return diagnose(probe(url, runtime, health.time_figures, content_advice))
+    facts = probe(url, runtime, health.time_figures, content_advice)
+    found = diagnose(facts)
+    if facts.refusal or facts.is_part or facts.schema is None or facts.schema > facts.schema_known:
+        return found
+    query = partial(_rows_of, url, runtime)
+    store = upgrade_steps.StoreFacts(facts.schema, facts.schema_known, query, "with pg_dump")
+    return replace(found, advice=[*found.advice, *upgrade_steps.of_store(store)])
+
+
+def _rows_of(url: str, runtime: Runtime, name: str, params: dict[str, object]) -> list[Any]:
+    """Run a statement outside a snapshot, because opening one needs the current schema."""
+    try:
+        with closing(Database(Dsn(url), runtime)) as database, closing(database.connect()[0]) as connection:
+            statement = database.prepared[name]
+            return [statement.make(row) for row in connection.execute(statement.text, statement.bind(params))]
+    except psycopg.Error as error:
+        raise translate_error(error) from error
 
 
 def diagnose(facts: Facts) -> Diagnosis:

@@ -1015,3 +1015,20 @@ from covered c cross join jobs j on j.serial = c.serial group by 1, 2, 3, 4, 5, 
 -- name: correct_budget
 -- Replace what a budget has spent.
 update budgets set spent_usd = :spent_usd, spent_tokens = :spent_tokens where budget = :budget;
+
+-- name: count_unfinished_pipelines
+-- row: Scalar
+-- Count the unfinished tasks that have recorded steps. This statement and the next two also run on older schemas.
+select count(*) as value from tasks t where t.state < 3 and exists (select 1 from steps s where s.serial = t.serial);
+
+-- name: count_budgets_in_use
+-- row: Scalar
+-- Count the rules for the budgets of labels, and the budgets of unfinished workflows.
+select (select count(*) from budget_rules) + count(*) as value from budgets b
+where b.scope = 'workflow' and exists (select 1 from tasks t where t.budget = b.budget and t.state < 3);
+
+-- name: count_dollar_budgets_in_use
+-- row: Scalar
+-- Count those of `count_budgets_in_use` that have no limit in tokens.
+select (select count(*) from budget_rules where tokens is null) + count(*) as value from budgets b
+where b.scope = 'workflow' and b.tokens is null and exists (select 1 from tasks t where t.budget = b.budget and t.state < 3);

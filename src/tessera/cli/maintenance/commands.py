@@ -25,7 +25,7 @@ from tessera import models
 from tessera.cli.common import new_stores, options, text_layout
 from tessera.cli.common.byte_streams import progress
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
-from tessera.core.locations.store_paths import is_file
+from tessera.core.locations.store_paths import is_file, path_of
 from tessera.core.text.safe_text import visible
 from tessera.core.text.text_decoding import decoded_with_replacements
 
@@ -131,7 +131,8 @@ def backup(url: str, emit: Any, file: str, force: bool, unsound: bool) -> None:
     """Back up the store to a file.
 
     The backup is a consistent snapshot, so workers can keep running. It is written to a temporary file and
-    verified first: if the backup fails, FILE is unchanged.
+    verified first: if the backup fails, FILE is unchanged. A SQLite store of an older version is not
+    upgraded, so that version can restore the backup.
 
     Mail is not included. To back it up, copy its directory while no agent is sending: TESSERA_CATALOG, or by
     default ~/.local/state/tessera/catalog.
@@ -140,8 +141,18 @@ def backup(url: str, emit: Any, file: str, force: bool, unsound: bool) -> None:
     Example:
       tessera backup nightly.db
     """
-    with _existing(url) as store, progress() as on_progress:
-        result = store.backup(file, force=force, unsound=unsound, tell=on_progress)
+    from tessera.core.runtime import real_runtime
+    from tessera.maintenance import backup as backups
+
+    runtime = real_runtime()
+    if is_file(url) and backups.has_older_format(path := path_of(url), runtime):
+        with progress() as on_progress:
+            result = backups.backup(
+                path, file, runtime, force=force, unsound=unsound, on_progress=on_progress
+            )
+    else:
+        with _existing(url) as store, progress() as on_progress:
+            result = store.backup(file, force=force, unsound=unsound, tell=on_progress)
     emit(result)
     if not options.wants_json():
         click.echo(_mail_notice(file))  # not on stderr, which schedulers such as cron treat as a problem
@@ -214,8 +225,8 @@ def upgrade_store(url: str) -> None:
     """Upgrade the store's tables and search index to this version of Tessera.
 
     Services, workers and `enqueue` upgrade the tables automatically. Run it to choose the moment,
-    or to use a database role that owns the tables. Back up first, because older versions cannot open an
-    upgraded store.
+    or to use a database role that owns the tables. Back up first: processes of the last release keep working
+    if they have the store open, but no older version can open it again.
 
     \b
     Example:
@@ -244,10 +255,17 @@ def doctor(url: str, emit: Any) -> None:
     being processed, and explains why tasks wait for an agent. In a repository with a `swarm.toml`, also
     states what the sandbox enforces. Changes nothing. Exits 1 if a problem needs action.
 
+    After you install a new version, run this first. It lists the upgrade steps that apply to this store and
+    repository, without upgrading the store. With --json, they are the notes with the subject `upgrade`.
+
     \b
     Example:
       tessera doctor
     """
+    from msgspec.structs import replace
+
+    from tessera.cli.maintenance import upgrade_steps
+
     diagnosis = tessera.doctor(url)
     here = Path.cwd()
     if any((directory / "swarm.toml").exists() for directory in (here, *here.parents)):
@@ -258,7 +276,7 @@ def doctor(url: str, emit: Any) -> None:
         from tessera.cli.monitoring import agent_advice
 
         diagnosis = agent_advice.added_to(diagnosis, url)
-    emit(diagnosis)
+    emit(replace(diagnosis, advice=[*diagnosis.advice, *upgrade_steps.of_directory(here)]))
     if not diagnosis.ok:
         raise click.exceptions.Exit(1)
 
@@ -369,9 +387,12 @@ def _render_imported(response: models.Imported) -> Renderable:
 
 @view
 def _render_diagnosis(response: models.Diagnosis) -> Renderable:
-    """Show one line per check, with the suggested fix under each problem."""
+    """Show one line per check, with the suggested fix under each problem, and then the upgrade steps."""
+    from tessera.maintenance.upgrade_steps import SUBJECT
+
+    steps = [advice for advice in response.advice if advice.subject == SUBJECT]
     lines = []
-    for advice in response.advice:
+    for advice in (advice for advice in response.advice if advice not in steps):
         lines.append(
             Text.assemble(
                 (f"{advice.level:<5}", LEVELS[advice.level]),
@@ -380,8 +401,14 @@ def _render_diagnosis(response: models.Diagnosis) -> Renderable:
         )
         if advice.do:
             lines.append(Text(visible(f"      -> {advice.do}")))
+    if steps:
+        lines.append(Text("Upgrade steps:", "bold"))
+    for number, step in enumerate(steps, 1):
+        lines.append(Text(visible(f"{number:>3}. {step.says}\n      -> {step.do}")))
     if not response.ok:
         summary = "Action is needed: see the lines marked `act`."
+    elif steps:
+        summary = "Take the upgrade steps in this order. Those for your own programs are in the changelog."
     elif any(advice.subject in TASK_SUBJECTS for advice in response.advice):
         summary = "The store is healthy, but some tasks need attention: see the notes."
     else:
