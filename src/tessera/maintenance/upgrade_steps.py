@@ -1,6 +1,6 @@
 """The changelog's upgrade steps that apply to a store, for `tessera doctor`.
 
-Each step is a note, so it never fails the diagnosis. The queries run on the store as it is, without an upgrade.
+Each step is a note, so it never fails the diagnosis. The queries run on the store without upgrading it.
 Rules that only concern work from an earlier version are listed until the store has been upgraded.
 """
 

@@ -16,6 +16,15 @@ HERE = Path(__file__).parent
 VERSIONS = sorted(path.name.removesuffix(".tar.xz") for path in HERE.glob("*.tar.xz"))
 
 
+def since(first: str) -> list[str]:
+    """Select a numbered version and the later ones."""
+
+    def number(version: str) -> list[int]:
+        return [int(part) for part in version.split(".")] if "." in version else []
+
+    return [version for version in VERSIONS if number(version) >= number(first)]
+
+
 def thorough(versions: list[str]) -> list[str]:
     """Select the versions for a slow test. The current version is included only with TESSERA_LONG=1."""
     return [version for version in versions if version != VERSION or os.environ.get("TESSERA_LONG")]

@@ -120,6 +120,20 @@ for one in 1 2; do tessera records put facts fact-1 "\"version $((one + 1))\"" -
 tessera queues define tenants --turns-by tenant
 queue=tenants put forgotten --label tenant=gone && queue=tenants succeed forgotten 1 && tessera tasks erase forgotten --yes
 queue=tenants put kept --label tenant=stays
+tessera queues define ordered --max-attempts 1 --heartbeat-seconds 600 --lease-seconds 3600
+queue=ordered put base && queue=ordered put needing --depends-on base && queue=ordered put following --after base
+queue=ordered fail base && tessera requeue base # `following` waits again
+queue=ordered put holder --alone path:db && queue=ordered take holder && tessera cancel holder 'keeps its lock'
+queue=ordered put locked-out --alone path:db
+queue=ordered put unpriced --budget-usd 1 && queue=ordered take unpriced
+tessera jobs register "$task" "$token" job-unpriced --model some-model
+tessera jobs update job-unpriced --status completed --usage '{"input_tokens": 2500000}'
+tessera release "$task" "$token"
+python3 -c 'import tessera; tessera.open().announce_worker("w1", ["ordered"], 1, kinds=["base"])'
+printf 'Customer,Prompt\nann,one\nbob,two\n' > sheet.csv && tessera queues define rows
+tessera enqueue rows --file sheet.csv --column Prompt
+lease rows w1 && tessera submit "$task" "$token" '"A wombat."'
+tessera upgrade-store # builds the search index
 tessera retention set tasks old 0 --yes && tessera retention set outputs hollow 0 --yes
 tessera retention set records facts 0 --yes && tessera retention run
 tessera verify

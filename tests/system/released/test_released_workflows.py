@@ -20,9 +20,10 @@ from tessera import Tessera
 from tessera.cli.main import main
 from tessera.models import Lease
 from tessera.team.agents.launching.programs import TESSERA
+from tessera.testing import World
 from tests.support.team.fixtures import fork_python  # noqa: F401
 from tests.support.team.project import AGENT, IDENTITY
-from tests.system.released.fixtures import VERSIONS, load_dump, relocate, thorough
+from tests.system.released.fixtures import VERSIONS, load_dump, relocate, since, thorough
 
 pytestmark = [pytest.mark.empty_database, pytest.mark.costly]
 
@@ -130,7 +131,7 @@ def test_workflows_continue(workflows: tuple[str, Tessera], released: Path) -> N
     assert len(store.task("parent").children) == 2
 
 
-@pytest.mark.parametrize("released", ["0.6.0", "0.7.0", "0.8.0"], indirect=True)
+@pytest.mark.parametrize("released", since("0.6.0"), indirect=True)
 @pytest.mark.parametrize("workflows", ["store", "backup", "export", "postgres"], indirect=True)
 def test_turns_and_erasures_are_kept(workflows: tuple[str, Tessera]) -> None:
     _, store = workflows
@@ -138,6 +139,43 @@ def test_turns_and_erasures_are_kept(workflows: tuple[str, Tessera]) -> None:
     assert store.claim("tenants", "now").task_id == "kept"
     with pytest.raises(tessera.errors.NotFound, match="erased"):
         store.task("forgotten")
+
+
+@pytest.mark.parametrize("released", since("0.9.0"), indirect=True)
+@pytest.mark.parametrize("workflows", ["store", "backup", "export", "postgres"], indirect=True)
+def test_needs_sheets_and_unpriced_tokens_are_kept(workflows: tuple[str, Tessera], released: Path) -> None:
+    _, store = workflows
+    assert store.claim("ordered", "now", kinds=["needing", "following", "unpriced"]) is None
+    assert store.workflow_cost("unpriced").budget.unpriced_tokens == 2_500_000
+    retry = store.claim("ordered", "now", kinds=["base"])
+    store.submit(retry.task_id, retry.fencing_token, 1, "retry")
+    assert len(store.claim_batch("ordered", "now", 3, ["needing", "following"])) == 2
+
+    assert len(store.search("wombat").hits) == 1
+    (released / "sheet.csv").write_text("Prompt,Remark\none,new\ntwo,new\n")
+    with tessera.open(released / "rows.db") as copy:
+        copy.import_lines(store.export())
+        command(
+            "enqueue",
+            "rows",
+            "--file",
+            released / "sheet.csv",
+            "--column",
+            "Prompt",
+            "--store",
+            released / "rows.db",
+        )
+        assert sorted(task.state for task in copy.tasks(queue="rows")) == ["done", "ready"]
+
+
+@pytest.mark.parametrize("released", since("0.9.0"), indirect=True)
+def test_a_cancelled_task_keeps_its_lock(released: Path) -> None:
+    before_its_lease_ends = World(now_us=0).runtime()  # a store's clock does not run backwards
+    with tessera.open(released / "workflows.db", runtime=before_its_lease_ends) as store:
+        assert store.claim("ordered", "now", kinds=["locked-out"]) is None
+        with pytest.raises(tessera.errors.StaleLease):  # it still shows that the worker has stopped
+            store.release("holder", 1)
+        assert store.claim("ordered", "now", kinds=["locked-out"]).task_id == "locked-out"
 
 
 @pytest.mark.parametrize("released", LATER, indirect=True)

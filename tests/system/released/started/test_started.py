@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 import tessera
+from tessera.changes.names import DROPPED
 from tests.support.waiting import until
 from tests.system.released.fixtures import relocate, unpack
 from tests.system.released.started.repository import STORE, Repository
@@ -23,12 +24,18 @@ def test_a_stopped_team_finishes(archive, tmp_path):
     repository = Repository(tmp_path)
 
     with repository.team(), tessera.open(repository.path / STORE) as store:
-        repository.run("team", "--yes", "--no-sandbox")  # the settings have no [sandbox], which meant none
-        commit = repository.git("rev-parse", f"tessera/{ids['asking']}/1").strip()
-        repository.run("answer", ids["asking"], "approve", "--commit", commit)
-        until(lambda: {task.state for task in store.tasks().tasks} == {"done"})
+        repository.run("team", "--yes", "--no-sandbox")  # those of 0.8 have no [sandbox], which meant none
+        for task_id in filter(None, map(ids.get, ("asking", "picked", "branched"))):
+            commit = repository.git("rev-parse", f"tessera/{task_id}/1").strip()
+            repository.run("answer", task_id, "approve", "--commit", commit)
+        until(lambda: all(task.state == "done" or task.cancel_reason == DROPPED for task in store.tasks()))
 
-        assert repository.git("ls-tree", "--name-only", "main").split() == FILES
-        assert repository.git("status", "--porcelain") == " M swarm.toml\n"
+        files = repository.git("ls-tree", "--name-only", "main").split()
+        if "picked" in ids:  # a known failure is agreed to, so nothing else was asked
+            assert files == sorted([*FILES, "attempt-2", "test_files.py"])
+            assert repository.git("show", "topic:branched").strip() == "branched"
+        else:
+            assert files == FILES
+        assert repository.git("status", "--porcelain") == ("" if "picked" in ids else " M swarm.toml\n")
         assert "Looked" in str(store.results(ids["reading"])[-1].output)
         assert store.verify().findings == []

@@ -1,1 +1,1 @@
-"""Repositories that a release has set up for a team of agents, with the doubts in their stores."""
+"""Repositories that a release has set up for a team of agents, with the doubts and stops in their stores."""

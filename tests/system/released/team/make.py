@@ -10,14 +10,16 @@ import tarfile
 import tempfile
 from contextlib import chdir, closing
 from pathlib import Path
+from unittest import mock
 
 import tessera
 
 STORE = ".git/tessera/tessera.db"
+FIRST_KEY = "the-first-value-of-this-key"
 
 
 def answer_and_continue(store):
-    """Run a pipeline up to its next question. It captures a random value: a doubt in 0.8, and now a stop."""
+    """Run a pipeline up to its next question. It captures a random value: a doubt up to 0.8, else a stop."""
     with closing(tessera.App(STORE, queue="flows")) as app:
 
         @app.task
@@ -29,7 +31,25 @@ def answer_and_continue(store):
             return version
 
         flow.options(task_id="flow").enqueue()
-        for question in store.questions(open=True).questions:
+        for question in store.questions(queue="flows", open=True).questions:
+            store.answer(question.question_id, True)
+        app.worker().run_once()
+
+
+def continue_report(store, key):
+    """Like `answer_and_continue`, for a pipeline whose step also returns a secret from the environment."""
+    with closing(tessera.App(STORE, queue="reports")) as app, mock.patch.dict(os.environ, REPORT_API_KEY=key):
+
+        @app.task
+        def report(context):
+            request = os.urandom(4).hex()
+            recorded = context.step("key", lambda: request and os.environ["REPORT_API_KEY"])
+            context.approval("First?")
+            context.approval("Second?")
+            return recorded == os.environ["REPORT_API_KEY"]
+
+        report.options(task_id="report").enqueue()
+        for question in store.questions(queue="reports", open=True).questions:
             store.answer(question.question_id, True)
         app.worker().run_once()
 
@@ -47,9 +67,12 @@ def set_up(home):
         store.enqueue(queue="jobs", kind="question", brief={"text": "Why?"}, task_id="open")
         answer_and_continue(store)
         answer_and_continue(store)
-        assert store.doubts("flow").doubts or store.task("flow").state == "dead"
-        if tessera.__version__ != "0.6.0":
-            store.enqueue("jobs", "Review it", sender="pc.api-claude-1", recipient="codex", task_id="sent")
+        assert store.task("flow").state == "dead"
+        store.enqueue("jobs", "Review it", sender="pc.api-claude-1", recipient="codex", task_id="sent")
+        continue_report(store, FIRST_KEY)
+        continue_report(store, FIRST_KEY)
+        store.requeue("report", on_change="reuse")
+        continue_report(store, FIRST_KEY)
 
 
 def main():

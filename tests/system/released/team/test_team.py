@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tests.system.released.fixtures import unpack
-from tests.system.released.team.make import STORE, answer_and_continue
+from tests.system.released.fixtures import since, unpack
+from tests.system.released.team.make import STORE, answer_and_continue, continue_report
 
 pytestmark = pytest.mark.costly
 
@@ -48,7 +48,7 @@ def test_commands_find_the_store_and_undo_the_set_up(home):
         assert not file.exists() or "stdio" not in file.read_text()
 
 
-@EVERY_VERSION
+@pytest.mark.parametrize("version", sorted(ARCHIVES.keys() - since("0.9.0")))
 def test_a_doubt_is_listed_and_its_task_finishes(version):
     with tessera.open(STORE) as store:
         assert [group.task_id for group in store.doubt_groups().groups] == ["flow"]
@@ -59,6 +59,18 @@ def test_a_doubt_is_listed_and_its_task_finishes(version):
 
         assert store.result("flow", 0) == version
         assert [doubt.step for doubt in store.doubts("flow").doubts] == ["trace"]
+        assert store.verify().findings == []
+
+
+@pytest.mark.parametrize("version", since("0.9.0"))
+def test_a_stopped_task_continues_and_an_earlier_decision_holds(version):
+    with tessera.open(STORE) as store:
+        store.requeue("flow", on_change="reuse")
+        answer_and_continue(store)
+        answer_and_continue(store)
+        continue_report(store, "the-second-value-of-this-key")
+
+        assert (store.result("flow", 0), store.result("report", 0)) == (version, True)
         assert store.verify().findings == []
 
 
