@@ -17,7 +17,7 @@ from tests.system.model.event_rules import TRANSITIONS
 from tests.system.model.expect import Fields, expect, require
 from tests.system.model.spec import Model
 from tests.system.model.spec.applications import stream_view
-from tests.system.model.spec.entities import DAY, KINDS, SECOND, STATES, Event, sha256, wire_time
+from tests.system.model.spec.entities import KINDS, SECOND, STATES, Event, sha256, wire_time
 from tests.system.model.spec.handover import handover_view, instructions_view, note_view, question_view
 from tests.system.model.spec.jobs import job_view
 from tests.system.model.spec.lineage import open_failures
@@ -141,9 +141,7 @@ def _compare_steps(model: Model, store: Tessera) -> None:
 
 def _compare_streams_and_budgets(model: Model, store: Tessera) -> None:
     for task_id, task in model.tasks.items():
-        lineage = model.lineage(task)
-        may_have_expired = any(each.ended and model.now - each.ended_at >= 30 * DAY for each in lineage)
-        if any(member.stream for member in lineage) and not may_have_expired:
+        if any(member.stream_key for member in model.lineage(task)):
             events = [(event.type, event.step, event.data) for event in events_of(store, task_id)]
             expect("stream", events, stream_view(model, task), task_id)
         if budget := task.budget:

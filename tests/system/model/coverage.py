@@ -70,6 +70,7 @@ OTHER = (
     *(f"a schedule overlaps with {overlap}" for overlap in ("wait", "skip", "cancel", "allow")),
     "retention removes an output",
     "retention removes events",
+    "retention removes a stream",
     "the id of a removed task is enqueued",
     "a submit of a removed task is replayed",
     "an export has removed outputs",

@@ -363,10 +363,13 @@ class Generator:
     def retention(self) -> Call:
         if self.model.retention and self.chance(0.5):
             return call("remove_expired")
-        if len(self.model.retention) > 2:
-            what, name = self.pick(self.model.retention)
+        periods = [key for key, days in self.model.retention.items() if days is not None]
+        if len(periods) > 2:
+            what, name = self.pick(periods)
             return call("set_retention", what=what, name=name, days=None)
-        what = self.pick(["tasks", "tasks", "tasks", "outputs", "outputs", "records", "events"])
+        what = self.pick(
+            ["tasks", "tasks", "tasks", "outputs", "outputs", "transcripts", "records", "events"]
+        )
         name = self.pick(["*", "facts"] if what == "records" else ["*", *QUEUES])
         days = RETENTION_DAYS[-1] if what == "events" else self.pick(RETENTION_DAYS)
         return call("set_retention", what=what, name=name, days=days)

@@ -115,7 +115,7 @@ class Runner:
         except TesseraError as error:
             observed.error = error.code
             self.outcome = f"refused, {error.code}: {error.detail[:80]}"
-        applies_retention = step.name in APPLY_RETENTION and bool(model.retention)
+        applies_retention = step.name in APPLY_RETENTION
         may_suspend = "claim" in step.name and any(map(lacks_budget, model.tasks.values()))
         everything = applies_retention or may_suspend or step.number % self.engine.full_read_interval == 0
         self._observe(everything=everything)
@@ -204,6 +204,12 @@ class Runner:
             ):
                 results = self.store.results(task.task_id)
                 observed.emptied |= {result.idempotency_key for result in results if result.output is None}
+        streaming = [task.task_id for task in model.tasks.values() if task.stream]
+        observed.without_transcript = {
+            task_id
+            for task_id in observed.tasks.keys() & streaming
+            if not self.store.transcript(task_id).entries
+        }
         if "records" in rules:
             existing = compare.read_versions(self.store, model.records)
             observed.removed_versions = model.versions().keys() - existing

@@ -27,16 +27,7 @@ class History(Generator):
         """Yield about `length` steps and then finish all tasks. Run each step before taking the next."""
         for name, arguments in self._calls(length):
             self.number += 1
-            if not self._mixes_children_and_waits(name, arguments):
-                yield Step(self.number, name, arguments)
-
-    def _mixes_children_and_waits(self, name: str, arguments: dict[str, Any]) -> bool:
-        """Return True if a task would both split and suspend, which test_histories.py covers."""
-        if (task := self.find(arguments.get("task_id"))) is None:
-            return False
-        if name in ("split", "fan_out"):
-            return task.suspended_in is not None
-        return bool(arguments.get("suspend") and any(each.all_children for each in self.model.lineage(task)))
+            yield Step(self.number, name, arguments)
 
     def _calls(self, length: int) -> Calls:
         for queue in QUEUES:
@@ -110,7 +101,9 @@ class History(Generator):
             task = self.find(name)
             if task is None or task.state != "ready":
                 break
-            if task.not_before and task.not_before > self.model.now:
+            if task.awaited and task.not_before:  # 30 days would let a schedule flood the store
+                yield from self._end_wait(task)
+            elif task.not_before and task.not_before > self.model.now:
                 yield call("pass_time", microseconds=task.not_before - self.model.now)
             yield call("claim", queue=task.queue, worker="ann", kinds=[task.kind], handover=True)
         return (task := self.find(name)) is not None and task.lease is not None
@@ -168,7 +161,7 @@ class History(Generator):
         yield call("requeue", task_id=parent, from_scratch=True)
 
     def failed_child(self) -> Calls:
-        parent = yield from self.add(self.pick(QUEUES))
+        parent = yield from self.add(self.pick(QUEUES), priority=URGENT + 3)
         first, second = yield from self.split(parent, {}, {"priority": 0})
         yield from self.kill(first)
         if self.chance(0.6):  # the parent is parked, not waiting for children, when its child is requeued
@@ -325,6 +318,8 @@ class History(Generator):
         yield from self.lease(self.current(name))
         yield self.emit(self.current(name))
         yield from self.await_message(self.current(name))
+        if self.chance(0.5):
+            yield from self.apply_retention("transcripts")
 
     def spent_budget(self) -> Calls:
         parent = yield from self.add(self.pick(QUEUES), budget_usd=1)
@@ -379,7 +374,7 @@ class History(Generator):
             yield call("remove_schedule", name=name)
         for queue in QUEUES:
             yield call("resume_queue", name=queue)
-        for _ in range(FINISHING_ROUNDS):
+        for _ in range(FINISHING_ROUNDS + len(self.model.tasks)):  # a chain ends one task per round
             if not self.names(lambda task: not task.ended):
                 break
             for name in self.names(lambda task: task.parked):

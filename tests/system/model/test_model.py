@@ -1,7 +1,7 @@
 """Random histories that mix all queue features, run on SQLite and on the model in `model.spec`.
 
 `TESSERA_LONG=1` runs more histories, with new seeds. `TESSERA_MODEL_SEED` sets the first seed. A failure
-prints a shrunken history as a call of `model.search.replay`, which can be pasted into a test.
+prints a shrunken history as a call of `model.search.replay`, which can be pasted into `test_short_histories.py`.
 """
 
 from __future__ import annotations
@@ -12,29 +12,13 @@ from tessera.api.operations import OPERATIONS
 from tests.support.operation_records import RECORDS
 from tests.system.model.coverage import MODELLED, OTHER, WORKFLOW
 from tests.system.model.engines import Sqlite
-from tests.system.model.search import explore, replay
+from tests.system.model.search import explore
 
 pytestmark = pytest.mark.costly
 
 
 def test_sqlite_agrees_with_the_model() -> None:
     explore(Sqlite(), runs=2, long_runs=200, length=400, must_reach=[*MODELLED, *WORKFLOW, *OTHER])
-
-
-def test_a_rate_limit_counts_only_the_starts_made_while_it_applies() -> None:
-    limit = {"queue": "alpha", "resource": "account:a"}
-    task = {"queue": "alpha", "kind": "build", "brief": {}, "uses": ["account:a"]}
-    history = [
-        (1, "define_queue", {"name": "alpha"}),
-        (2, "define_limit", {**limit, "resource": "account:*", "per_minute": 1}),
-        (3, "enqueue", task),
-        (4, "enqueue", task),
-        (5, "define_limit", {**limit, "at_once": 1}),
-        (6, "claim", {"queue": "alpha", "worker": "ann"}),
-        (7, "define_limit", limit),
-        (8, "claim", {"queue": "alpha", "worker": "ann"}),
-    ]
-    replay(Sqlite(), 1.0, history)
 
 
 def test_every_mutating_operation_is_modelled_or_exempt() -> None:

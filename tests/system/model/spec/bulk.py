@@ -86,8 +86,9 @@ def edit_tasks(
         previous = {name: getattr(task, name) for name in values}
         saves_brief = "brief" in values or ("title" in values and not task.damaged)
         was_damaged = task.damaged if saves_brief else None
+        saved = previous, task.attempts, task.not_before, was_damaged
         if _edit(model, task, values):
-            edited[task.task_id] = previous, was_damaged
+            edited[task.task_id] = saved
     change_id = _record(model, edited=list(edited))
     for task_id, saved in edited.items():
         model.tasks[task_id].edits.append(Edit(change_id, *saved))
@@ -143,7 +144,10 @@ def _undo_edit(model: Model, task: Task, change_id: str) -> bool:
     before_later = {name: value for edit in reversed(later) for name, value in edit.previous.items()}
     if not all(each.undone for each in later) and not (listed and vars(task) | before_later == vars(task)):
         return False
-    edit.undone = _edit(model, task, edit.previous)
+    values = dict(edit.previous)
+    if task.suspended_in == task.attempts == edit.attempts:  # its wait may have ended since
+        values["not_before"] = min(edit.not_before or 0, task.not_before or 0) or None
+    edit.undone = _edit(model, task, values)
     if edit.undone:
         for ignored in later:
             ignored.undone = True

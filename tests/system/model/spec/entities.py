@@ -132,6 +132,8 @@ class Schedule:
 class Edit:
     change_id: str
     previous: dict[str, Any]  # the values that it replaced
+    attempts: int  # the task's count at that time
+    not_before: int | None  # the task's delay at that time, even if the edit kept it
     was_damaged: bool | None = None  # the state of the brief that it saved, if it saved one
     undone: bool = False
 
@@ -180,7 +182,7 @@ class Task:
     parks: int = 0
     token: int = 0
     lease: Lease | None = None
-    inputs: list[tuple[Any, int]] = field(default_factory=list)  # (input, resumed_at) of each park
+    inputs: list[tuple[int, Any, int]] = field(default_factory=list)  # park, input and resumed_at
     results: list[Result] = field(default_factory=list)
     checkpoint: Any = None
     steps: dict[str, dict[str, Any]] = field(default_factory=dict)  # by key, as `steps` returns them

@@ -101,6 +101,7 @@ def _requeue(model: Model, sources: list[Task], restarted: list[Task]) -> dict[T
         if not from_scratch:
             task.inputs = list(source.inputs)
             task.parks = len(source.inputs) if source.suspended_in is None else source.parks
+            task.suspended_in = None if source.suspended_in is None else -1
             task.checkpoint = source.checkpoint
             task.steps = {key: step | {"inherited": True} for key, step in source.steps.items()}
             task.step_blobs = dict(source.step_blobs)
@@ -122,7 +123,8 @@ def _requeue(model: Model, sources: list[Task], restarted: list[Task]) -> dict[T
 
 
 def _may_wait_again(task: Task) -> bool:
-    return task.state == "ready" and not (task.suspended_in is not None and task.attempts)
+    has_suspended = task.suspended_in is not None and (task.attempts or task.suspended_in == 0)
+    return task.state == "ready" and not has_suspended
 
 
 def _select(
@@ -177,7 +179,6 @@ def _successor(model: Model, source: Task, task_id: str) -> Task:
     task.scheduled = source.scheduled
     task.budget = source.budget
     task.messages, source.messages = source.messages, []
-    task.suspended_in = None if source.suspended_in is None else -1
     if source.state == "cancelled":
         task.not_before = None if source.suspended_in == source.attempts else source.not_before
         task.cancel_at = source.cancel_at if source.cancel_at and source.cancel_at > model.now else None

@@ -15,6 +15,8 @@ from tests.system.model.spec.entities import DAY, Refused, Task, after, parse_ti
 from tests.system.model.spec.schedules import process_slots
 from tests.system.model.spec.state import Model, operation
 
+DEFAULT_DAYS = {"transcripts": 30}  # everything else is kept
+
 
 @operation
 def set_retention(model: Model, what: str, name: str, days: float | None) -> Fields:
@@ -22,7 +24,7 @@ def set_retention(model: Model, what: str, name: str, days: float | None) -> Fie
     if name != "*" and name not in names and days is not None:
         raise Refused("not_found")
     model.retention.pop((what, name), None)
-    if days is not None:
+    if days is not None or what in DEFAULT_DAYS:  # for these, None overrides the default
         model.retention[what, name] = days
     return Fields(what=what, name=name, days=days)
 
@@ -49,7 +51,7 @@ def remove_expired(model: Model) -> object:
 
 
 def _expired(model: Model, what: str, name: str | None, since: int) -> bool:
-    days = model.retention.get((what, name), model.retention.get((what, "*")))
+    days = model.retention.get((what, name), model.retention.get((what, "*"), DEFAULT_DAYS.get(what)))
     return days is not None and since + round(days * DAY) <= model.now
 
 
@@ -70,6 +72,7 @@ def _needed(model: Model) -> dict[Task, Task]:
 def _apply_removals(model: Model) -> None:
     _remove_outputs(model)
     _remove_tasks(model)
+    _remove_streams(model)
     _remove_versions(model)
     for event in model.observed.removed_events:
         at = parse_time(event["at"])
@@ -120,6 +123,7 @@ def _remove_tasks(model: Model) -> None:
         model.reach("retention removes a lineage", len(lineage) > 1)
     for task in gone:
         model.removed[task.task_id] = model.tasks.pop(task.task_id)
+        task.former_queues.clear()  # its edits are removed with it
     model.notes = [note for note in model.notes if note.task not in gone]
     model.questions = [question for question in model.questions if question.task not in gone]
     model.reach("retention removes steps with blobs", any(task.step_blobs for task in gone))
@@ -156,6 +160,20 @@ def _count_kept(model: Model, needed: dict[Task, Task]) -> None:
             )
 
 
+def expired_streams(model: Model) -> list[Task]:
+    """Return the tasks that still have a stream, although their transcripts have expired."""
+    tasks = model.tasks.values()
+    return [task for task in tasks if task.stream and _task_expired(model, task, "transcripts")]
+
+
+def _remove_streams(model: Model) -> None:
+    for task in model.tasks.values():
+        if task.task_id in model.observed.without_transcript:
+            require(task in expired_streams(model), "only expired transcripts are removed", task)
+            task.stream = []
+            model.reach("retention removes a stream")
+
+
 def _expired_versions(model: Model) -> set[tuple[str, str, int]]:
     return {
         (store, key, version)
@@ -175,6 +193,7 @@ def _remove_versions(model: Model) -> None:
 def _require_progress(model: Model, groups: list[set[Task]]) -> None:
     """Require that each group which nothing holds has shrunk. Its rest may go with a later sweep."""
     require(not _expired_versions(model), "expired record versions are removed", _expired_versions(model))
+    require(not expired_streams(model), "expired transcripts are removed", expired_streams(model))
     newest = {*list(model.tasks)[-1:], *(result.task_id for result in list(model.results.values())[-1:])}
     for group in groups:
         if any(task.task_id in model.removed for task in group):

@@ -10,7 +10,7 @@ from tests.system.model.spec.state import Model, operation
 from tests.system.model.spec.tasks import add_task
 
 LATE = 60 * SECOND  # a slot that is processed later than this counts as missed
-MISSED_SLOTS_MAX = 100
+SLOTS_MAX = 100  # that get a task in one pass
 
 
 @operation
@@ -47,9 +47,10 @@ def process_slots(model: Model, queue: str) -> None:
         if schedule.paused or schedule.task["queue"] != queue or schedule.next_slot > wall:
             continue
         due = range(schedule.next_slot, wall + 1, schedule.every_seconds * SECOND)
+        due = due[-SLOTS_MAX:]
         missed = [slot for slot in due if wall - slot > LATE]
         timely = due[len(missed) :]
-        late = {"none": [], "last": [] if timely else missed[-1:], "all": missed[-MISSED_SLOTS_MAX:]}
+        late = {"none": [], "last": [] if timely else missed[-1:], "all": missed}
         slots = [*late[schedule.missed], *timely]
         model.reach("a schedule misses slots", missed)
         for slot in slots[-1:] if schedule.overlap in ("skip", "cancel") else slots:

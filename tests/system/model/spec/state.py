@@ -45,6 +45,7 @@ class Observed:
     job_ids: list[str] = field(default_factory=list)  # those of the task that recorded steps
     # These are read only after an operation that can apply retention.
     emptied: set[str] = field(default_factory=set)  # idempotency keys of results without their output
+    without_transcript: set[str] = field(default_factory=set)  # ids of tasks that have lost their stream
     removed_versions: set[tuple[str, str, int]] = field(default_factory=set)  # of records
     removed_events: list[dict[str, Any]] = field(default_factory=list)
 
@@ -77,7 +78,7 @@ class Model:
         self.newly_cancelled: list[Task] = []  # since the last call of `unblock`
         self.schedules: dict[str, Schedule] = {}
         self.changes: dict[str, Change] = {}
-        self.retention: dict[tuple[str, str], float] = {}  # what, name -> days
+        self.retention: dict[tuple[str, str], float | None] = {}  # what, name -> days
         self.records: dict[tuple[str, str], dict[int, tuple[Any, int]]] = {}  # -> version -> value, instant
         self.reaped_at: int | None = None
         self.observed = Observed()
@@ -203,9 +204,11 @@ class Model:
                 continue
             if task.scheduled and self.lineage(task)[0].task_id.partition(":")[0] in self.schedules:
                 earlier = list(task.dependencies)
+                shown = self.observed.tasks.get(task.task_id, {}).get("depends_on", ())
                 for each in earlier:  # a scheduled task keeps its turn
                     earlier += each.dependencies if each in cancelled else []
-                    if not each.ended and each not in task.dependencies:
+                    ended_later = each.ended_at == self.now and each.task_id in shown  # in the same reap
+                    if (not each.ended or ended_later) and each not in task.dependencies:
                         task.dependencies.append(each)
             if not (task.pending_children or task.pending_deps):
                 last = task.wait_reason
@@ -248,7 +251,7 @@ class Model:
         return cancelled
 
     def resume(self, task: Task, value: Any, event: str) -> None:
-        task.inputs.append((value, self.now))
+        task.inputs.append((task.parks, value, self.now))
         self.log(event, task)
         self.make_ready(task, task.not_before)
         self.reach("a resumed task waits for a requeued one", task.state == "waiting")

@@ -72,8 +72,7 @@ def lease_view(task: Task, heartbeat_seconds: int, *, with_inputs: bool) -> Fiel
             children=[_outcome(child) for child in task.children],
             dependencies=[_outcome(dependency) for dependency in in_list_order(task.dependencies)],
             inputs=[
-                {"park": park, "input": value, "resumed_at": wire_time(at)}
-                for park, (value, at) in enumerate(task.inputs, 1)
+                {"park": park, "input": value, "resumed_at": wire_time(at)} for park, value, at in task.inputs
             ],
         )
     return view
