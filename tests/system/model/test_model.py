@@ -1,7 +1,7 @@
 """Random histories that mix all queue features, run on SQLite and on the model in `model.spec`.
 
 `TESSERA_LONG=1` runs more histories, with new seeds. `TESSERA_MODEL_SEED` sets the first seed. A failure
-prints a shrunken history as a call of `model.search.replay`, which can be pasted into `test_short_histories.py`.
+prints a shrunken history as a call of `model.search.replay`, which can be pasted into a test.
 """
 
 from __future__ import annotations
