@@ -319,8 +319,8 @@ def _indentation(line: str) -> int:
 def signature(line: str) -> str:
     """Replace a line's ids, numbers, URLs, paths, times and durations with placeholders.
 
-    The following are kept even if they contain digits: status, exit and error codes, test names, and the names of
-    missing keys or modules.
+    The following are kept even if they contain digits: status, exit and error codes, test names, and the
+    names of missing keys or modules.
     """
     kept = codes(line)
     names = _NAME.findall(line)

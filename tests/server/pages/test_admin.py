@@ -246,7 +246,7 @@ def test_a_dead_task_can_be_requeued(service: RunningService, ui_client: UiClien
     location = ui.send(f"/admin/tasks/{task_id}", action).headers["location"]
     new = service.claim(queue).json
 
-    assert location.startswith(f"/admin/tasks/{new['task_id']}?")
+    assert location == f"/admin/tasks/{new['task_id']}"
     assert new["brief"] == {"try": "again"}
     assert task_id[-12:] in ui.get(location).text
 
@@ -290,7 +290,7 @@ def test_the_key_list_paginates(own_service: RunningService) -> None:
     [later] = [given["href"] for given in first.named("a") if "after=" in (given.get("href") or "")]
 
     assert issued[-1] not in first.text
-    sent = ui.send(str(later), f"/admin/keys/{issued[-1]}/revoke?{str(later).partition('?')[2]}")
+    sent = ui.send(str(later), f"/admin/keys/{issued[-1]}/revoke")
     back = ui.get(sent.headers["location"])
     assert issued[-1] in back.text
     assert issued[0] not in back.text

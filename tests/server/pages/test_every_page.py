@@ -66,7 +66,9 @@ def test_every_link_stays_under_a_proxys_base_path(service, values, ui_client):
     pages = [
         each for each in read_all(client, values).values() if "html" in each.headers.get("content-type", "")
     ]
-    links = {link for page in pages for link in re.findall(r'(?<!value)="(/[^"]*)"', page.text)}
+    links = {
+        link for page in pages for link in re.findall(r'(?<!value)(?<!data-question)="(/[^"]*)"', page.text)
+    }
     assert len(links) > 100
     assert [link for link in links if link.count("/tools/tessera/") != 1] == []
     assert client.http.get("/").headers["location"] == "/tools/tessera/admin/team"
@@ -105,7 +107,9 @@ def test_every_form_needs_its_token_and_permission(
     token = reader.get("/work").form("/work/sign-out")["form"]
     with tessera.open(str(service.store)) as store:
         asked = [each.question_id for each in store.questions().questions if each.queue.startswith("secret")]
-        targets = {name: ["secret"] for name in ("queue", "name", "alert_id", "key_id", "change_id")}
+        targets = {
+            name: ["secret"] for name in ("queue", "name", "alert_id", "key_id", "change_id", "filename")
+        }
         targets |= {"task_id": ["secret-parked"], "question_id": asked}
         before = len(list(store.events()))
         for route in routes():

@@ -2,12 +2,15 @@
 
 import html
 import re
+from collections import Counter
 from contextlib import closing
 
 import pytest
 
 import tessera
-from tessera.server.pages import forms
+from tessera.server.pages import forms, rendering
+from tests.server.pages.every_form import ELSEWHERE, FORMS
+from tests.server.pages.every_page import routes
 from tests.server.pages.page_parts import links
 from tests.server.pages.ui_client import Page, UiClient, parked
 from tests.server.running import serving
@@ -40,6 +43,19 @@ def values(response, action):
     return Page(inside).form(action) | {
         name: html.unescape(text).replace("\n", "\r\n") for name, text in areas
     }
+
+
+def test_the_browser_test_covers_every_form():
+    """A new `<form>` or POST route needs a row in `every_form.py`."""
+    templates = rendering.HERE / "templates"
+    tags = {
+        path.relative_to(templates).as_posix(): path.read_text().count("<form")
+        for path in templates.rglob("*.html")
+    }
+    sources = {form.source for form in FORMS} | ELSEWHERE.keys()
+    assert Counter(source.split()[0] for source in sources) == +Counter(tags)
+    covered = {form.route for form in FORMS}.union(*ELSEWHERE.values())
+    assert {route.template for route in routes() if route.post} - covered == set()
 
 
 def test_a_result_is_shown_once_and_only_to_its_session(service, queue, ui, ui_client):
@@ -229,7 +245,7 @@ def test_a_timed_pause_shows_everywhere_and_can_be_ended(service, queue, ui, sto
     assert paused_on() == [False, False]
     store.pause_starts(queue, 600)
     assert paused_on() == [True, True]
-    assert re.search(rf"{queue}</a>(?:(?!</tr>).)*paused</span> [^>]*>for 9 min", ui.http.get("/board").text)
+    assert re.search(rf"{queue}</a>(?:(?!</tr>).)*paused for 9 min", ui.http.get("/board").text)
     ui.send(page, f"{page}/resume")
     service.enqueue(queue)
     assert (paused_on(), service.claim(queue).status) == ([False, False], 200)
@@ -266,7 +282,7 @@ def test_the_board_is_called_public_and_not_offered_to_a_key_for_some_queues(ser
     assert "Public status board" in ui.get("/admin").text
     assert "This page is public" in ui.get("/board").text
     keys = ui.get("/admin/keys").text
-    assert ("tessera keys issue" in keys, "all queues are public" in keys) == (True, True)
+    assert ("tessera keys issue" in keys, "show them without one" in keys) == (True, True)
 
 
 @pytest.mark.costly
@@ -274,4 +290,4 @@ def test_without_the_board_no_page_mentions_it(tmp_path):
     with serving(tmp_path, "--no-public-status") as service, closing(UiClient(service)) as ui:
         ui.sign_in(service.admin)
         page = ui.get("/admin/keys")
-    assert ("/board" in links(page), "are public" in page.text) == (False, False)
+    assert ("/board" in links(page), "without one" in page.text) == (False, False)

@@ -245,3 +245,21 @@ def test_one_node_signs_in_and_out_while_the_store_refuses_writes(nodes, key, mo
         browser.post("/sign-out")
         browser.cookies = cookies
         browser.get(status=401)
+
+
+@on_every_engine
+def test_a_new_setting_replaces_none_and_any_node_shows_the_result(store, browser):
+    def send(path, status, **fields):
+        form = browser.get(path).form(browser.home + path)
+        browser.request(browser.home + path, form | fields, status)
+
+    store.define_limit("orders", at_once=1)
+    store.pause_starts("orders", 600)
+    send("/queues/orders/limits", 303, per_minute="60")
+    assert "Limit saved." in browser.get("/queues/orders/limits").text
+    assert [(limit.at_once, limit.per_minute) for limit in store.limits("orders").limits] == [(1, 60)]
+    assert "paused for" in browser.get("/queues").text
+
+    send("/schedules", 303, name="s", queue="orders", kind="k")
+    send("/schedules", 409, name="s", queue="orders", kind="other")
+    assert [each.task["kind"] for each in store.schedules()] == ["k"]

@@ -1,20 +1,22 @@
 """What every form of the web UI does by default, with or without JavaScript.
 
-A template writes a plain `<form method="post">` with the hidden CSRF field `form`, and gives each action a form
-of its own, so that Enter in a field presses that field's button. Its handler then does one of three things:
+A template writes a plain `<form method="post">` with the hidden CSRF field `form`. Each action has a form of
+its own, so that Enter in a field presses that field's button. The handler then does one of three things:
 
-- It returns `done(request, path, "Note added.")`. The page at `path` shows that result once, with empty forms.
-- It raises a `TesseraError`. The form's page is shown again, with the error in the form and with what was typed.
-  An error that starts with `NAME: ` marks the field of that name, and names it by its label. If the form, its
-  page or the session is gone, the error is shown with a copy of the typed text. GET forms get the same treatment.
+- It returns `done(request, path, "Note added.")`. The page at `path` shows that result once, and its forms
+  are empty again.
+- It raises a `TesseraError`. The form's page is shown again, with the error in the form and with what was
+  typed. An error that starts with `NAME: ` marks the field of that name, and names it by its label. If the
+  form, its page or the session is gone, the error is shown with a copy of the typed text. A GET form shows
+  its errors in the same way.
 - It renders a page that asks for more, in a `<section class="follow-up">` with a form of its own.
 
 `static/live.js` does the same without leaving the page, unless a form has the attribute `data-plain` or
 its button has `formaction`.
 
-A form is recognised by its action, its text fields' names and its hidden fields. Typed text therefore never moves
-to a form about another thing, such as a task's next question. Hidden fields that change with time must be in
-`_VOLATILE`.
+A form is recognised by its action, its last text field and its hidden fields. Typed text therefore never
+moves to a form about another thing, such as a task's next question. Hidden fields that change with time must
+be in `_VOLATILE`.
 
 This module edits rendered HTML. Templates escape all data, so its patterns match only real tags.
 
@@ -91,12 +93,9 @@ def _identified(content: str, address: str) -> str:
         controls = _controls(form[2])
         typed = [each["name"] for each in controls if each.get("type") not in ("hidden", *_CHOICES)]
         hidden = [each for each in controls if each.get("type") == "hidden" and each["name"] not in _VOLATILE]
-        identity = hashlib.sha256(repr((_attributes(form[1]).get("action"), typed, hidden)).encode())
+        identity = hashlib.sha256(repr((_attributes(form[1]).get("action"), typed[-1:], hidden)).encode())
         seen[identity.hexdigest()] += 1
         name = f"{identity.hexdigest()[:12]}-{seen[identity.hexdigest()]}"
-        if form_id := _attributes(form[1]).get("id"):  # fields can join a form from outside
-            joined = (each for each in _controls(content) if each.get("form") == form_id)
-            typed += [each["name"] for each in joined if each.get("type") not in ("hidden", *_CHOICES)]
         fields = {PAGE: address, _IDENTITY: name, _TYPED: " ".join(typed)}
         inputs = (f'<input type="hidden" name="{key}" value="{escape(fields[key])}">' for key in fields)
         return _with(form[1], {"data-form": name}) + form[2] + "".join(inputs)

@@ -152,7 +152,7 @@ class Cookies:
         return b"set-cookie", (text + "; Secure" if self._is_secure else text).encode()
 
     def signed(self, name: str, text: str, secret: str, path: str) -> tuple[bytes, bytes]:
-        """Return a header that sets a short-lived cookie, which passes `text` to a session's page at `path`."""
+        """Return a header whose short-lived cookie passes `text` to a session's page at `path`."""
         encoded = base64.urlsafe_b64encode(text.encode(errors="replace")).decode().rstrip("=")
         signature = _derived(secret, f"{name} {path} {encoded}")
         return self.header(name, f"{encoded}_{signature}", _SIGNED_COOKIE_SECONDS)

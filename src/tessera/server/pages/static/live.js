@@ -132,6 +132,7 @@
     pending = new AbortController();
     const response = await get(location.pathname + location.search, pending, etag ? { "if-none-match": etag } : {});
     if (response.status === 304) return;
+    if (response.redirected) throw new Error("409"); // the address stands for another page by now
     const text = await response.text();
     etag = response.headers.get("etag") || "";
     apply(text);
@@ -227,7 +228,7 @@
 
   // Shows the part of `page` that concerns a form that was not accepted yet.
   function respond(form, page, httpStatus) {
-    const followUp = page.querySelector(".follow-up, .retry-choice");
+    const followUp = page.querySelector(".follow-up");
     if (!followUp || followUp.querySelector("#refusal")) {
       const alert = page.querySelector("#refusal") ?? page.querySelector("main [role=alert]");
       return showRefusal(form, alert ?? alertWith(`The service responded with status ${httpStatus}. Your change may not have been saved.`));

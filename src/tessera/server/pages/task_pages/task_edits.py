@@ -1,4 +1,4 @@
-"""The fields of the form that edits queued and waiting tasks: their present values, and what the user changed."""
+"""The fields of the form that edits tasks: their present values, and what the user has changed."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def editable_json(value: bytes) -> str:
 
 
 def is_changed(name: str, entered: str, shown: str) -> bool:
-    """Return True if the user has changed a field. Raise `InvalidRequest` if saving it would lose a secret."""
+    """Return True if the user has changed a field. Raise `InvalidRequest` if that would lose a secret."""
     if _plain(entered) == _plain(shown):
         return False
     if MARK in entered and MARK in shown:

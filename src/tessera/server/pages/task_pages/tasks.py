@@ -306,7 +306,7 @@ class Tasks(RetryHandlers):
         selection: models.TaskFilter | list[str],
         present: dict[str, str],
     ) -> Progress:
-        """Start to cancel or edit tasks. Raise an error if that has changed none, so that the form is kept."""
+        """Start to cancel or edit tasks. Raise an error if none was changed, so that the form is kept."""
         if action == "edit":
             edits = task_edits.edits(request.form, present, self._actions.runtime.now_us())
             progress = await self._changes.edit(request, selection, edits)
