@@ -25,8 +25,9 @@ from tessera.landing.lifecycle import resolution
 from tessera.landing.merging import branch_check
 from tessera.models import TaskRef
 from tessera.repository import blockers
+from tessera.repository.git.worktrees import name_of
 from tessera.team.lead.blocking_delegation import Delegation
-from tessera.team.supervisor import report
+from tessera.team.supervisor import cleanup, report
 from tests.changes.board_queries import read
 from tests.support.team.reports import report_lines
 from tests.support.team_store import SampleTeam, fill
@@ -204,6 +205,12 @@ def test_a_stopped_follow_up_leaves_the_change_landed(store: Tessera, ending: st
     assert (found.card.landed.into, found.work.diff.file_count) == ("main", 2)
     assert report_lines(store, QUEUE)[-1].startswith(f"{QUEUE}: 1 landed")
     assert Delegation(store, [QUEUE], is_running=True).progress(TASK).status == ending  # of what it has asked
+
+    repository = mock.Mock()
+    repository.checkout.task_branches.return_value = [f"tessera/{name_of(again)}/1"]
+    (task,) = report.tasks_of(store, QUEUE)
+    cleanup.delete_landed(store, repository, [task])
+    assert (task.status, repository.branches.delete.call_count) == (ending, 0)  # its branch is unmerged
 
 
 def test_a_dependent_of_unlanded_work_and_the_poller_are_not_counted_as_ready(store: Tessera) -> None:

@@ -116,7 +116,7 @@ class State:
 
     Attributes:
         stage: Where it is, as the board and a job's tree show it.
-        status: The word that `tessera status` and the summary of `tessera up` use.
+        status: How its newest round stands. Code that acts, as by deleting branches, goes by this.
         counted_as: The nearest state of a plain task, such as "ready", for totals that include both.
         question: The open question to show.
         need: What the user should do about it, if anything.
@@ -129,6 +129,11 @@ class State:
     need: Need | None = None
 
     @property
+    def shown_status(self) -> Status:
+        """The word that reports use. Landed work stays landed if a person stops its follow-up."""
+        return Status.LANDED if self.stage is Stage.LANDED and self.status in STOPPED else self.status
+
+    @property
     def needs_user(self) -> bool:
         """True if it is unfinished, and cannot finish without a person."""
         return self.need in (Need.ANSWER, Need.REVIEW, Need.UNBLOCK)
@@ -137,9 +142,9 @@ class State:
 def state_of(chain: Chain[Any], facts: Facts) -> State:
     """Return the state of a change."""
     if chain.is_still_landed:
-        return State(Stage.LANDED, Status.LANDED, "done")
+        return State(Stage.LANDED, _stopped_status(chain, facts), "done")
     if facts.is_withdrawn and chain.status in STOPPED:
-        return State(Stage.CANCELLED, Status.REPLACED if facts.is_replaced else Status.CANCELLED, "cancelled")
+        return State(Stage.CANCELLED, _stopped_status(chain, facts), "cancelled")
     if stage := _FINAL_STAGE_OF.get(chain.status):
         need = Need.RETRY if stage is Stage.FAILED else None
         return State(stage, chain.status, _COUNTED_AS[stage], need=need)
@@ -203,6 +208,12 @@ def _stage_of_landing(task_state: str, facts: Facts) -> Stage:
     if facts.checkpoint.lands_after and task_state == "ready":
         return Stage.CHECKING
     return Stage.IN_REVIEW if facts.checkpoint.is_in_review else Stage.CHECKING
+
+
+def _stopped_status(chain: Chain[Any], facts: Facts) -> Status:
+    if not facts.is_withdrawn:
+        return chain.status
+    return Status.REPLACED if facts.is_replaced else Status.CANCELLED
 
 
 def _unfinished_status(chain: Chain[Any], facts: Facts) -> Status:

@@ -6,6 +6,7 @@ from typing import Any
 
 from tessera.access.grants import OWNER, Caller
 from tessera.core.task_addresses import origin_of
+from tessera.monitoring.workflows.job_list import AskJobs, list_jobs
 from tessera.monitoring.workflows.job_page import AskJob, JobPage, job_page
 from tessera.team.lead import new_tasks
 from tests.monitoring.workflows.workflow_queries import read, workflow
@@ -58,3 +59,10 @@ def check_a_job_is_read_from_each_task(harness: StoreHarness) -> None:
         ("claude-1", "wrote about", "Hurry"),
         ("codex-1", "finished", "All **good**"),
     ]
+
+    harness.store.ask("two", leases[2].fencing_token, "Which one?")
+    jobs = read(harness, list_jobs, AskJobs(waiting=5, latest=5), OWNER)
+    assert ([(job.task_id, job.needs) for job in jobs.waiting], jobs.latest) == (
+        [("whole", {"answer": 1})],
+        [],
+    )

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterator
 
-from tessera import Tessera
 from tessera.changes.names import attempt_ids
 from tessera.core.names import DELEGATED_PREFIX
 from tessera.core.task_addresses import origin_of

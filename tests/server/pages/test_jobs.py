@@ -105,7 +105,7 @@ def test_the_pages_and_status_count_the_same_needs(site: Site) -> None:
     assert sorted(listed) == ["dead", "question", "review", "review"]
     assert sorted(tag for tag, _ in site.jobs()[:4]) == ["Failed", "Your answer", *["Your review"] * 2]
     overview = site.text("/admin")
-    assert overview.startswith("(4) Overview")
+    assert overview.startswith("(5) Overview")  # and the lead's unread results
     for words in ("Jobs that need you 4", "Pull requests 1", "3 need you", "1 in agent review"):
         assert words in overview
 

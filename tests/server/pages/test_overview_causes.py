@@ -29,7 +29,7 @@ def test_at_most_five_causes_precede_the_questions(
     above, below = page.text.split("which one?")
     assert (above.count("Error code: 429"), above.count("KeyError"), below.count("KeyError")) == (1, 4, 2)
     assert "Retry 3" in above
-    assert len([form for form in page.forms if "cause" in form["fields"]]) == 7
+    assert len({form["fields"]["cause"] for form in page.forms if "cause" in form["fields"]}) == 7
 
 
 @pytest.mark.parametrize("act", ["requeue-all", "dismiss-all"])
@@ -61,5 +61,6 @@ def test_a_failed_workflow_is_one_cause(
     assert all(
         part in page.text for part in ("item: 7", "2 failed as a result: Catalogue, Publish", "Retry 3")
     )
-    ui.send("/admin", "/admin/changes", act=act)
+    forms = [form["fields"] for form in ui.get("/admin").forms if form["action"] == "/admin/changes"]
+    ui.post("/admin/changes", forms[act == "dismiss-all"] | {"act": act})
     assert service.get(f"/v1/failures?queue={queue}").json["failures"] == []

@@ -162,7 +162,7 @@ def test_mail_is_shown_only_to_the_user_who_runs_the_service(service, ui_client,
 def test_only_that_user_can_answer_mail_or_mark_it_as_read(service, ui_client, action):
     catalog = str(service.store.parent / "catalog")
     with Mail(catalog) as mail:
-        filename = mail.send(CLAUDE, USER_ID, "May I?", subject=action)
+        filename = mail.send(CLAUDE, USER_ID, "Shall I tidy up?", subject=action)
     path = f"/work/mail/{filename}/{action}"
     stranger = ui_client(service.admin)
     stranger.post(path, stranger.get("/work").form("/work/sign-out") | {"text": "Yes"}, 404)
@@ -171,7 +171,7 @@ def test_only_that_user_can_answer_mail_or_mark_it_as_read(service, ui_client, a
         assert "must not be blank" in ui.send("/work", path, 400, text="  ").text
 
     ui.send("/work", path, text="Yes")
-    assert "May I?" not in ui.get("/work").text
+    assert "tidy up" not in ui.get("/work").text
     with Mail(catalog) as mail:
         replies = [
             each.body for each in mail.ls(CLAUDE, include_body=True) if each.subject == f"re: {action}"

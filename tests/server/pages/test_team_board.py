@@ -51,18 +51,18 @@ def test_each_task_has_one_card_in_its_stage(
     page = ui.get("/admin/team")
     found = columns(ui, queue)
     assert "11 of 30 landed" in page.text
-    assert "1 review needs you" in page.text
-    assert "2 in review (1 needs you)" in " ".join(ui.get("/admin").text.split())
+    assert "3 need you" in page.text
+    assert "3 need you" in " ".join(ui.get("/admin").text.split())
     assert {stage: len(cards) for stage, cards in found.items()} == {
-        **{"queued": 6, "blocked": 3, "working": 4, "needs-you": 1, "failed": 1},
-        **{"in-review": 2, "checking": 2, "landed": 10},
+        **{"queued": 6, "blocked": 3, "working": 4, "needs-you": 3, "failed": 1},
+        **{"checking": 2, "landed": 10},
     }
     assert "/admin/team?stage=landed" in links(page)
     assert len(columns(ui, queue, "&stage=landed")["landed"]) == 11
     assert "Waits for Move the settings to TOML, which failed" in found["blocked"][0]
     assert "Waits for Write the login page" in found["blocked"][1]
     assert re.fullmatch(
-        r"Rename Account to Customer edits models.py claude · sonnet-4-5 \d+ s round 2 \$[\d.]+",
+        r"Rename Account to Customer edits models.py claude-1 · sonnet-4-5 \d+ s round 2 \$[\d.]+",
         found["working"][2],
     )
     total = store.costs(queue).total_usd
@@ -242,7 +242,7 @@ def test_a_card_stays_one_card_when_it_is_retried_and_cancelled(
     assert act(failed, "retry") == {"queued": 1, "cancelled": 1}
     (current,) = store.tasks(queue, "ready").tasks
     workers.publish(workers.start(current.task_id), Awaited.REVIEW, "javascript:alert(1)")
-    assert list(columns(ui, queue)) == ["in-review", "cancelled"]
+    assert list(columns(ui, queue)) == ["needs-you", "cancelled"]
     assert "javascript:" not in ui.http.get(f"{ADD}/{failed}").text + ui.http.get("/admin/team").text
     assert act(failed, "cancel") == {"cancelled": 2}
     assert act(failed, "retry") == {"checking": 1, "cancelled": 1}

@@ -45,7 +45,7 @@ class UserTask:
 
     @property
     def status(self) -> Status:
-        """The word for its state in reports."""
+        """How its newest round stands."""
         return self.state.status
 
     @cached_property
@@ -120,7 +120,7 @@ def of_queue(store: Tessera, queue: str) -> list[UserTask]:
 
 def tally_tasks(tasks: Iterable[UserTask]) -> str:
     """Return the number of tasks with each status, such as "3 landed, 1 failed"."""
-    return tally(Counter(task.status for task in tasks))
+    return tally(Counter(task.state.shown_status for task in tasks))
 
 
 def is_success(tasks: Iterable[UserTask], listed: Container[str], since: str) -> bool:

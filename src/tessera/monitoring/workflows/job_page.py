@@ -187,6 +187,8 @@ def _requests(job: Job, loaded: list[CardTask]) -> Iterator[_Said]:
             words = without_warning(rework.why, job.lead)
             if words != rework.why:  # text from the lead is wrapped in a warning for models
                 yield at, task.task_id, "followed up on", job.lead, words
+            elif rework.causes[-1] == Cause.REDO:
+                yield at, task.task_id, "asked to redo", None, words
             elif rework.causes[-1] not in (Cause.REVIEWER, Cause.PERSON):
                 yield at, task.task_id, _SENT_BACK, None, words
 

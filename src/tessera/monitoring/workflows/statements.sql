@@ -99,8 +99,8 @@ select serial as value from (
 union select serial from (
   select t.serial from (
     select d.serial from lanes a cross join tasks d on d.lane = a.lane and d.state = 4 where a.queue in integers(:teams)
-    union select x.serial from lanes a cross join json_each(:labels) w
-      cross join task_labels x on x.label = w.value and x.lane = a.lane and x.state = 4 where a.queue in integers(:queues)
+    union select x.serial from lanes a cross join task_labels x on x.label in texts(:labels) and x.lane = a.lane and x.state = 4
+    where a.queue in integers(:queues)
   ) f cross join tasks t on t.serial = f.serial
   where t.cancel_reason is null and not exists (select 1 from tasks r where r.requeued_from = t.serial and r.state <> 5)
   order by t.serial limit :limit) dead

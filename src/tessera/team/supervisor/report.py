@@ -159,15 +159,17 @@ def verdicts_of(tasks: Iterable[UserTask], target: Target) -> dict[str, Verdict]
 
     A lead's change belongs in its own branch, and all other work in `target`.
     """
-    landings = {tuple(task.task_ids): task for task in tasks if task.status is Status.LANDED}
-    changes = {ids: task.landed for ids, task in landings.items() if task.landed and _own_branch(task)}
-    verdicts = target.check({ids: task.landed for ids, task in landings.items() if ids not in changes})
+    landings = {tuple(task.task_ids): task for task in tasks if task.state.shown_status is Status.LANDED}
+    outcomes = {ids: task.chain.shown_landed for ids, task in landings.items()}
+    changes = {ids: landed for ids, landed in outcomes.items() if landed and _own_branch(landings[ids])}
+    verdicts = target.check({ids: landed for ids, landed in outcomes.items() if ids not in changes})
     verdicts |= target.check_own_branches(changes)
     return {task_ids[0]: verdict for task_ids, verdict in verdicts.items()}
 
 
 def _own_branch(task: UserTask) -> str:
-    return task.landed.into if task.landed and task.first.queue == TEAM_QUEUE else ""
+    landed = task.chain.shown_landed
+    return landed.into if landed and task.first.queue == TEAM_QUEUE else ""
 
 
 def rows_of(store: Tessera, tasks: Sequence[UserTask], target: Target | None, advice: Advice) -> list[Row]:
@@ -179,15 +181,15 @@ def rows_of(store: Tessera, tasks: Sequence[UserTask], target: Target | None, ad
     rows = []
     for task in tasks:
         task_id = task.task_ids[0]
-        landed = task.landed
-        step = next_steps.of(task)
+        landed = task.chain.shown_landed
+        step = NextStep() if task.chain.is_still_landed else next_steps.of(task)
         verdict = verdicts.get(task_id) or Verdict(landed.landed if landed else None)
         row = Row(
             task_id=task_id,
             last_id=task.last.task_id,
             queue=task.first.queue,
             title=titles[task_id],
-            status=task.status,
+            status=task.state.shown_status,
             commit=verdict.commit,
             cost_usd=sum(filter(None, costs[task_id])),
             unpriced=costs[task_id].count(None),

@@ -6,11 +6,14 @@ Why: docs/decisions/web-ui.md#mail
 from __future__ import annotations
 
 import asyncio
+from typing import Final
 
 from tessera.core.errors import NotFound
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.page_request import PageRequest, done
+
+_USER_ID: Final = "tessera-operator"  # under which the team registers the user in the catalog
 
 
 class MailActions(Handlers):
@@ -37,10 +40,10 @@ def _archive(filename: str, reply: str) -> None:
     """Send `reply`, unless it is empty, and archive the message."""
     # Imported lazily, because most services have no mail.
     from tessera.core.locations.default_catalog import default_catalog
-    from tessera.messages import Mail
-    from tessera.team.joined.mail_recipients import USER_ID
+    from tessera.messages import AgentId, Mail
 
+    user = AgentId(_USER_ID)
     with Mail(default_catalog()) as mail:
         if reply:
-            mail.reply(USER_ID, filename, reply)
-        mail.archive(USER_ID, filename)
+            mail.reply(user, filename, reply)
+        mail.archive(user, filename)
