@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.released.fixtures import unpack
+from tests.system.released.fixtures import since, unpack
 
 ARCHIVES = {path.name.removesuffix(".tar.xz"): path for path in Path(__file__).parent.glob("*.tar.xz")}
 # The pipelines that capture a time, a new id or a rotated key, or whose objects have one.
@@ -21,6 +21,8 @@ VOLATILE = (
     "changed_object",
     "changed_separately",
 )
+# A replay cannot repeat their changes, which histories record from 0.9 on.
+UNREPEATABLE = ("changed_argument_in_threads", "changed_capture_in_threads", "changed_global_dict")
 
 
 @pytest.mark.external
@@ -31,6 +33,7 @@ def test_pipelines_finish_without_repeating_a_step(version: str, tmp_path: Path)
         stopped,
     )
 
+    stopped.clear()
     with chdir(unpack(ARCHIVES[version], tmp_path)):
         expected = json.loads(Path("finished.json").read_text())
         actual = finish(expected)
@@ -42,4 +45,5 @@ def test_pipelines_finish_without_repeating_a_step(version: str, tmp_path: Path)
         if actual[name][field] != value
     ]
     assert not differences, "\n".join(differences)
-    assert not [name for name in stopped if not name.startswith(VOLATILE)]
+    others = {name for name in stopped if not name.startswith(VOLATILE)}
+    assert others == set(UNREPEATABLE if version in since("0.9.0") else ())
