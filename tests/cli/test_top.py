@@ -310,9 +310,9 @@ def test_a_review_is_read_commented_on_and_decided(store: Tessera, url: str, sta
     terminal.resize(60, 12)
 
     terminal.press("\r")
-    terminal.until("The task:", "w whole diff")
+    terminal.until("The task:", "whole diff")
     terminal.press("w")
-    terminal.until("Review of 5d1c0e7b9a3f", "w changes", without="lines[0]")
+    terminal.until("Review of 5d1c0e7b9a3f", "changes  q back", without="lines[0]")
     terminal.press("njjj")
     terminal.until(">    11       -    header = lines[0]", "\\u202e\\x1b[2K", "c comment")
     terminal.press("c")

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from tessera.changes.git_history.reader import Reader
 from tessera.changes.reviews import diffs
+from tessera.core.task_addresses import ORIGIN, SENDER, origin_of
 from tessera.landing.lifecycle.work import Work, output_for
 from tessera.landing.review.preview import CONTENT_CHARS_MAX
 from tessera.library import Tessera
@@ -73,8 +74,11 @@ class LargeChange:
         return {"commit": self.commit, "onto": self.base, "packed_diff": packed}
 
     def park(self, store: Tessera, task_id: str) -> str:
-        """Ask for its review, and return the question's id."""
-        return park_for_review(store, "code", task_id, output=self.output(), **self.review_fields())
+        """Ask for its review, as a task that a lead has delegated, and return the question's id."""
+        labels = {SENDER: "lead", ORIGIN: origin_of("conversation")}
+        return park_for_review(
+            store, "code", task_id, labels=labels, output=self.output(), **self.review_fields()
+        )
 
     @property
     def _git(self) -> Git:

@@ -50,13 +50,21 @@ SECOND_ROUND = {
 
 
 def park_for_review(
-    store: Tessera, queue: str, task_id: str, author: Tessera | None = None, output: Any = None, **fields: Any
+    store: Tessera,
+    queue: str,
+    task_id: str,
+    author: Tessera | None = None,
+    output: Any = None,
+    labels: dict[str, str] | None = None,
+    **fields: Any,
 ) -> str:
     """Complete a task as `author`, park its landing for a review, and return the question's id."""
     landings, landing = f"{queue}.landing", f"land:{task_id}"
     for name in (queue, landings):
         store.define_queue(name)
-    store.enqueue(queue=queue, kind="code", brief={}, task_id=task_id, title="Fix the parser")
+    store.enqueue(
+        queue=queue, kind="code", brief={}, task_id=task_id, title="Fix the parser", labels=labels or {}
+    )
     lease = (author or store).claim(queue, "claude-1")
     assert lease is not None
     (author or store).submit(task_id, lease.fencing_token, output or {"commit": COMMIT}, task_id)

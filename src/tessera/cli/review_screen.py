@@ -117,8 +117,9 @@ class ReviewScreen:
             *review_rows.gap(self.pending.whole),
         ):
             text = Text.assemble(*row.parts)
-            pieces = [text] if text.cell_len <= width else text.wrap(self._console, width, overflow="fold")
-            self._lines += [(piece, row) for piece in pieces]
+            pieces = [text] if text.cell_len <= width else [*text.wrap(self._console, width, overflow="fold")]
+            self._lines.append((pieces[0], row))
+            self._lines += [(piece, row._replace(starts_file=False)) for piece in pieces[1:]]
         self._move("")  # only keeps the cursor within the new lines
 
     def _move(self, key: str) -> None:

@@ -13,6 +13,7 @@ from tests.support.large_change import TOKEN, LargeChange
 
 pytestmark = pytest.mark.costly
 TOTALS = "132 files +4,091 \u22122"
+JOB = "/admin/tasks/large/workflow"
 
 
 @pytest.fixture(scope="module")
@@ -48,6 +49,10 @@ def test_every_file_can_be_opened_and_commented_on(change):
             ui.get(f"{address}?file=132", 404)
             ui.get(f"{address}?file=../src/main.py", 400)
 
+        job = ui.get(JOB)
+        assert (TOTALS in job.text, decisions(job)) == (True, ["approve"])
+        assert f"{path}?diff=whole&file=131#file-131" in [link["href"] for link in job.named("a")]
+
         assert "?file=2#file-2" in [button.get("formaction") for button in page.named("button")]
         assert decisions(page) == ["request-changes", "approve", "reject"]
         fields = page.form(path) | {"at.2.3001": "Why true?", "comment": "Almost."}
@@ -58,16 +63,18 @@ def test_every_file_can_be_opened_and_commented_on(change):
 
         ui.post(path, page.form(path) | {"decision": "approve"})
         page = ui.get(path)
-        assert "It lands once it passes the check.Follow the task" in page.text
+        assert "It lands once it passes the check.Follow the job" in page.text
+        assert JOB in [link["href"] for link in page.named("a")]
         assert decisions(page) == []
 
 
 def test_without_the_repository_the_pages_say_what_is_missing(change, tmp_path):
     with reviewing(change, tmp_path) as (ui, path):
-        for address in ("/admin/team/tasks/large", path):
+        for address in ("/admin/team/tasks/large", JOB, path):
             page = ui.get(address)
             assert all(text in page.text for text in (TOTALS, "many/00119.py", "only in its git repository"))
 
         assert decisions(page) == ["request-changes", "reject"]
+        assert decisions(ui.get(JOB)) == []
         assert "cannot be approved here" in ui.send(path, path, 409, decision="approve").text
         ui.send(path, path, decision="request-changes", comment="Split it.")
