@@ -110,3 +110,19 @@ def test_a_scheduled_task_may_inherit_a_dependency_that_ends_in_the_same_reap() 
         ("pass_time", {"microseconds": 10 * SECOND}),
         CLAIM,
     )
+
+
+def test_a_cancelled_task_keeps_its_lock_although_retention_removes_it() -> None:
+    locking = ("enqueue", {**TASK, "alone": ["path:src"]})
+    check(
+        QUEUE,
+        locking,
+        locking,
+        CLAIM,
+        ("cancel", {"task_id": "t2", "reason": "stop"}),
+        ("set_retention", {"what": "tasks", "name": "*", "days": 0}),
+        ("remove_expired", {}),
+        CLAIM,
+        ("pass_time", {"microseconds": 180 * SECOND}),
+        CLAIM,
+    )

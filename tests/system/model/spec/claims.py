@@ -202,6 +202,7 @@ def _empty(model: Model, request: Request) -> Fields:
     tasks = [task for queue in request.queues for task in model.tasks_in(queue) if not task.ended]
     waits = [-((model.now - task.timer) // SECOND) for task in tasks if task.timer]
     seconds = max(1, min([RETRY_AFTER_SECONDS_MAX, *waits]))
+    tasks += [task for queue in request.queues for task in model.stopping(queue)]
     if model.schedules or model.limits or model.pauses or any(t.cancel_at or _group(t) for t in tasks):
         return Fields(retry_after_seconds=OneOf(*range(1, seconds + 1)))
     return Fields(retry_after_seconds=seconds)

@@ -57,7 +57,7 @@ def blocker(model: Model, task: Task, *, possible: bool) -> str | None:
     tasks = model.tasks_in(task.queue)
     leased = [other for other in tasks if other.lease]
     # Shared resources are kept only if the queue has had a lock.
-    leased += [other for other in tasks if other.stopping_until > model.now and (possible or other.alone)]
+    leased += [other for other in model.stopping(task.queue) if possible or other.alone]
     if any(_excludes(task, other) or _excludes(other, task) for other in leased):
         return "a lock"
     if _paused(model, task):

@@ -37,7 +37,7 @@ def reap(model: Model) -> object:
         process_slots(model, queue)
     _apply_removals(model)
     model.reaped_at = model.now
-    has_locks = any(task.alone for task in model.tasks.values())  # their reservations expire
+    has_locks = any(task.alone for task in (*model.tasks.values(), *model.removed.values()))  # these expire
     has_other_work = has_deadlines or model.schedules or model.retention or model.pauses or model.limits
     return ANY if has_locks or has_other_work else expired
 

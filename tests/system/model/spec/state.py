@@ -106,6 +106,11 @@ class Model:
     def tasks_in(self, queue: str) -> list[Task]:
         return [task for task in self.tasks.values() if task.queue == queue]
 
+    def stopping(self, queue: str) -> list[Task]:
+        """Return the cancelled tasks that still have their resources, even if retention has removed them."""
+        tasks = (*self.tasks.values(), *self.removed.values())
+        return [task for task in tasks if task.queue == queue and task.stopping_until > self.now]
+
     def versions(self) -> dict[tuple[str, str, int], Any]:
         """Return the value of every version of every record."""
         return {

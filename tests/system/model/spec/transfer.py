@@ -9,7 +9,7 @@ from tests.system.model.spec.state import Model
 def imported(model: Model) -> None:
     """Turn the model of an exported store into that of the store which imported it."""
     tasks = model.tasks.values()
-    for task in tasks:
+    for task in (*tasks, *model.removed.values()):
         task.stopping_until = 0
     model.reach("an export has instructions", any(text for _, text in model.instructions.values()))
     model.reach("an export has 8 records", len(model.records) >= 8)
