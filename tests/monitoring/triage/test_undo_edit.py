@@ -42,3 +42,18 @@ def test_undo_after_an_import_keeps_the_delay_of_a_later_release(
 
     assert target.edit_tasks(["a"], undo=change_id).edited == ["a"]
     assert target.claim("q", "w") is None
+
+
+def test_undo_keeps_a_task_awake_that_a_message_has_woken(target: tessera.Tessera) -> None:
+    target.define_queue("q")
+    target.enqueue(queue="q", kind="k", brief={}, task_id="a")
+    target.claim("q", "w")
+    target.update_waits("a", 1, mailboxes=[{"name": "default"}], suspend=True)
+    change_id = target.edit_tasks(["a"], priority=5).change_id
+    target.send_message("a", "Continue")
+
+    target.undo_change(change_id)
+
+    lease = target.claim("q", "w")
+    assert lease is not None
+    assert lease.priority == 0

@@ -28,6 +28,7 @@ from tessera.queue.lifecycle import handover
 from tessera.queue.limits import resources, task_groups
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.queue.state import briefs, event_log, new_tasks, tasks, titles, transitions
+from tessera.queue.waits import suspensions
 from tessera.storage.port import Transaction
 
 FIELDS: Final = ("queue", "priority", "delay_seconds", "cancel_after_seconds", "title")
@@ -200,6 +201,7 @@ def _restored(
     previous: Mapping[int, EditRow] = {
         saved.serial: saved for saved in tx.all("edits_of_change", change_id=change_id, serials=serials)
     }
+    suspended = suspensions.suspended(tx, previous)
     edits = []
     for row in rows:
         saved = previous.get(row.serial)
@@ -209,12 +211,15 @@ def _restored(
             continue
         # If the task was claimed after the edit, its `not_before` comes from a backoff or a release.
         claimed_since = saved.attempts not in (None, row.attempts)
+        not_before = row.not_before if claimed_since else saved.not_before
+        if row.serial in suspended:  # a message or an answer may have ended its wait, so never extend that
+            not_before = min(not_before or 0, row.not_before or 0) or None
         after = transitions.edited(
             row,
             tx.now,
             queue=saved.queue,
             priority=saved.priority,
-            not_before=row.not_before if claimed_since else saved.not_before,
+            not_before=not_before,
             cancel_at=saved.cancel_at,
         )
         sha256 = None if saved.brief is None else saved.sha256
