@@ -24,7 +24,7 @@ def test_a_job_follows_reading_approval_and_a_further_commit(team, project):
 
     def approve():
         until(lambda: tasks()[1].question, 120)
-        assert (tasks()[1].stage, tasks()[1].has_diff) == ("in-review", True)
+        assert (tasks()[1].stage, tasks()[1].has_diff) == ("needs-you", True)
         asked = tasks()[1].question
         commit = project.store.handover(asked.task_id).checkpoint["review"]["commit"]
         project.store.answer(asked.question_id, {"decision": "approve", "commit": commit})
