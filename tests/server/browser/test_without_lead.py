@@ -57,7 +57,6 @@ def test_an_approval_an_answer_and_a_retry_each_end_in_a_commit(team, browser):
         until(lambda: project.holds("main:answered"))
 
         open_without_supervisor(f"/admin/tasks/{approved}/workflow")
-        page.get_by_role("link", name="Review: Approved").click()
-        page.get_by_role("button", name="Approve", exact=True).click()
+        page.get_by_role("button", name="Approve: Approved").click()
         until(lambda: project.holds("main:approved"))
         assert "has exited" not in page.inner_text("main")
