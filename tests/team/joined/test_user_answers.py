@@ -12,6 +12,7 @@ from mcp.client.stdio import stdio_client
 from msgspec.structs import replace
 
 import tessera
+from tessera.changes.reviews import diffs
 from tessera.changes.reviews.verdicts import review_in
 from tessera.core.system.identity import user_name
 from tessera.mcp.answer_authors import attributed
@@ -19,7 +20,7 @@ from tessera.mcp.declarations import Caller, FormReply
 from tessera.team.joined import joined_session
 from tessera.team.joined.tools.user_answers import QuestionForm
 from tessera.team.setup import mcp_config
-from tests.support.reviews import COMMIT, park_for_review
+from tests.support.reviews import COMMIT, FILES, park_for_review
 from tests.team.joined.joined_agents import ignores, machine, store  # noqa: F401
 
 # ruff: noqa: F811
@@ -158,6 +159,14 @@ def test_a_review_shows_the_change_and_its_verdict_names_the_commit(store, lead)
     reply(lead, question_id, answer="request-changes", comment="Smaller.")
     verdict = {"commit": COMMIT, "decision": "request-changes", "comment": "Smaller.", "comments": []}
     assert store.question(question_id).answer == verdict
+
+
+def test_a_change_that_cannot_be_read_here_is_not_approved(store, lead):
+    partial = diffs.pack(diffs.Diff(FILES[:1], len(FILES), 903, 5), 10_000)
+    question_id = park_for_review(store, "code", "fix", packed_diff=partial)
+
+    assert "cannot be approved here" in reply(lead, question_id, answer="approve")
+    assert store.question(question_id).answered_at is None
 
 
 def test_an_outdated_review_is_not_asked(store, lead):

@@ -18,6 +18,8 @@ from typing import Any, Final, get_args
 from msgspec.structs import replace
 
 from tessera.agent_programs.claude import CLAUDE
+from tessera.changes.git_history import whole_diffs
+from tessera.changes.git_history.reader import reader_of
 from tessera.changes.names import TEAM_LANDINGS
 from tessera.changes.problems import takes_answer
 from tessera.changes.reviews import display, questions, verdicts
@@ -34,6 +36,7 @@ from tessera.mcp.declarations import Caller, FormReply, Result
 from tessera.mcp.short_tools import error_result
 from tessera.models import Model, Question, decode
 from tessera.queue.parking.input_schema import template
+from tessera.repository.git.review_refs import repositories_of
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.terminal import Terminal
 from tessera.team.setup import mcp_config
@@ -79,14 +82,14 @@ def _ask(session: JoinedSession, question_id: str, caller: Caller) -> Result:
     terminal = session.terminal()
     form = question.form(terminal) if terminal and caller.takes_forms else None
     reason = "no dialog can be shown here"
+    member = session.member
     if form and question_id not in caller.replies:
         return Result(None, forms={question_id: form})
     if form:
         try:
-            return Result(_record(store, question, caller.replies[question_id]))
+            return Result(_record(store, question, caller.replies[question_id], Path(member.directory)))
         except InvalidRequest as error:
             reason = error.detail
-    member = session.member
     command = f"`{question.command()}` in a terminal"
     if terminal and mcp_config.asks_before(member.program, question.command(), Path(member.directory)):
         command = f"`{_for_prompt(question.command(), member.program)}` in this prompt"
@@ -112,9 +115,16 @@ def _with_review(store: Tessera, asked: Question) -> QuestionForm:
     return QuestionForm(asked, review)
 
 
-def _record(store: Tessera, question: QuestionForm, reply: FormReply) -> str:
-    """Store the answer in the user's reply, and return the tool's result."""
-    answer = question.answer_in((reply.action == "accept" and reply.content) or {})
+def _record(store: Tessera, question: QuestionForm, reply: FormReply, directory: Path) -> str:
+    """Store the answer in the user's reply, and return the tool's result.
+
+    An approval is refused if a part of the change is neither in the store nor in `directory`'s repository.
+    """
+    content = (reply.action == "accept" and reply.content) or {}
+    answer = question.answer_in(content)
+    if question.review and content["answer"] == verdicts.APPROVE:
+        whole = whole_diffs.of_review(question.review, repositories_of(reader_of(directory)))
+        whole.require_no_gap(question.review.authors[0])
     store.answer(question.asked.question_id, answer, worker=f"{user_name()} (tessera dialog)")
     is_landing = question.asked.queue == TEAM_LANDINGS
     return f"The user has answered: {_shown(answer)}" + (_NOT_LANDED if is_landing else "")
