@@ -9,9 +9,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from tessera.changes.failures import failure_line
 from tessera.core.errors import Unavailable
 from tessera.core.runtime import real_runtime
-from tessera.landing.merging import branch_check
 from tessera.repository.message_levels import Detail, step
 from tessera.team.supervisor import console, progress
 from tessera.team.supervisor.run_reporter import STILL_RUNNING, WAITING
@@ -138,7 +138,7 @@ def test_workers_print_no_error_codes_or_internal_ids():
     ids=["uvu", "mocha", "tap", "node", "jest", "eslint", "tsc", "missing", "pytest"],
 )
 def test_a_branch_is_sent_back_with_the_real_failure(output, failure):
-    assert branch_check.failure_line(f"it fails:\n{NPM}{output}\n(exit code 1)") == f"it fails: {failure}"
+    assert failure_line(f"it fails:\n{NPM}{output}\n(exit code 1)") == f"it fails: {failure}"
 
 
 @pytest.mark.costly

@@ -10,7 +10,6 @@ Why: docs/decisions/coding-agents.md#a-red-branch-is-normal
 
 from __future__ import annotations
 
-import re
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -18,14 +17,13 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Final
 
+from tessera.changes.failures import failure_line
 from tessera.changes.names import Cause
 from tessera.changes.problems import Kind, kind_of
 from tessera.core.canonical_json import json_text
-from tessera.core.error_causes import cause_of, error_summary
+from tessera.core.error_causes import cause_of
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
-from tessera.core.redaction import redact
-from tessera.core.text.safe_text import shortened, strip_escapes
 from tessera.core.timestamps import instant_us
 from tessera.landing.dependencies.earlier_work import missing, starting_point
 from tessera.landing.lifecycle.outcomes import NeedsChanges
@@ -48,19 +46,7 @@ RECENT_US: Final = 600 * SECOND_US  # a pass of the target that is older may hid
 Reuses = Callable[[CheckResult], bool]
 RETRY: Final = "retry"
 _CHOICES: Final = f"answer `{RETRY}` to check again. Any other answer goes to an agent, with the task."
-LINE_CHARS_MAX: Final = 300
 MERGED: Final = "the merged state"
-_NOISE: Final = re.compile(
-    r"[>$] |npm (?i:err!|warn|notice)|yarn run |\(exit code |g?make(\[\d+\])?: (\*\*\* \[|Entering|Leaving)"
-    r"| *+([✓✔√] |ok |PASS |# Subtest: )"
-)
-_PYTHON: Final = re.compile(r"(FAILED|ERROR) \S+\.py|Traceback \(")
-_FAILURES: Final = (  # the most specific first
-    re.compile(r"not ok \d(?!.*# TODO)|--- FAIL: |test \S+ \.\.\. FAILED|\d+:\d+ +error "),
-    re.compile(r"[✕✖✗✘] \w|● (?!Console)"),
-    re.compile(r"FAIL\b"),
-    re.compile(r"\w*Error\b[^:]{0,30}: "),
-)
 SILENT_SECONDS_MAX: Final = 240.0
 SILENCE_POLL_SECONDS: Final = 1.0
 
@@ -249,35 +235,9 @@ def _is_retry(asked: Question) -> bool:
     return _answer_text(asked).strip(" .`").lower() == RETRY
 
 
-def failure_line(why: str) -> str:
-    """Return the first line of `why`. If that introduces a command's output, add the failure in it.
-
-    Test runners print banners and passing tests, whose names may mention errors, and indent their failures.
-    `error_summary` cannot learn these formats, because the ids of stored failures' causes depend on its
-    choice.
-    """
-    headline, _, output = why.partition("\n")
-    return (
-        f"{headline} {_failure_in(output)}"
-        if headline.endswith(":")
-        else shortened(headline, 2 * LINE_CHARS_MAX)
-    )
-
-
 def _is_same_failure(why: str, failure: CheckFailure) -> bool:
     """Return True if a branch that was sent back for `why` seems to have had the same `failure`."""
     return cause_of(failure_line(why)) == cause_of(failure_line(failure.describe(MERGED)))
-
-
-def _failure_in(output: str) -> str:
-    lines = redact(strip_escapes(output)).splitlines()
-    if any(map(_PYTHON.match, lines)):
-        return error_summary(output)
-    lines = [line.strip() for line in lines if line.strip() and not _NOISE.match(line)]
-    for pattern in _FAILURES:
-        if line := next(filter(pattern.match, lines), None):
-            return shortened(line, LINE_CHARS_MAX)
-    return error_summary("\n".join(lines) or output)
 
 
 @contextmanager

@@ -17,6 +17,7 @@ import msgspec
 
 from tessera.changes.calls import call_in
 from tessera.changes.competing_attempts import Attempts
+from tessera.changes.failures import LINE_CHARS_MAX, failure_line
 from tessera.changes.names import RETURNED, Cause, derived_id
 from tessera.changes.problems import Kind
 from tessera.changes.stored import Accepted, Excerpt, Landed, Refused, SentBack
@@ -47,7 +48,7 @@ from tessera.landing.lifecycle.work import (
     title_of,
     work_in,
 )
-from tessera.landing.merging import branch_check, destinations, rival_attempts
+from tessera.landing.merging import destinations, rival_attempts
 from tessera.landing.merging.candidate import Candidate, with_reply
 from tessera.landing.merging.destinations import Destination
 from tessera.queue.models import Lease
@@ -262,8 +263,8 @@ class Pipeline:
         causes = candidate.causes
         is_at_limit = cause is Cause.MERGE_QUEUE and causes.count(cause) >= SENT_BACK_MAX
         if is_at_limit and context.store.task(context.lease.task_id).requeued_from is None:
-            if len(why) > branch_check.LINE_CHARS_MAX:  # displays keep only the start and the end
-                why = "\n".join([branch_check.failure_line(why), *why.splitlines()[1:]])
+            if len(why) > LINE_CHARS_MAX:  # displays keep only the start and the end
+                why = "\n".join([failure_line(why), *why.splitlines()[1:]])
             raise Failed(
                 f"the work was sent back to an agent {len(causes)} times and still cannot land: {why}"
             )
@@ -289,7 +290,7 @@ class Pipeline:
         else:
             round_id = team_tasks.send_back(context.store, candidate.task, returned, candidate.title, locks)
             team_tasks.pass_on_cancellation(context, round_id)
-        self._say(f"sent back to an agent: {candidate.title}: {branch_check.failure_line(why)}")
+        self._say(f"sent back to an agent: {candidate.title}: {failure_line(why)}")
         return output
 
     def _clean_up(self, candidate: Candidate, landed: Landed | None, task_ids: Iterable[str]) -> None:
