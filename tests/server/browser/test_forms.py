@@ -18,11 +18,17 @@ from tests.server.running import HOST, serving
 
 RULES = '[[rules]]\nwhen = "question"\ntell = ["desk"]\n'
 LINES = "input:not([type=hidden], [type=checkbox], [type=radio])"
-UNFOLD = """form => { for (let node = form; node; node = node.parentElement) if (node.matches("details")) node.open = true;
-    for (const node of form.querySelectorAll("details")) node.open = true; }"""
-# What Enter can press: the first button, unless that is disabled.
-ACTIONS = """form => { const buttons = [...form.elements].filter(node => node.type === "submit");
-    return buttons[0].disabled ? 0 : new Set(buttons.map(node => `${node.name} ${node.value} ${node.formAction}`)).size; }"""
+UNFOLD = """form => {
+    for (const node of document.querySelectorAll("details")) {
+        if (node.contains(form) || form.contains(node)) node.open = true;
+    }
+}"""
+# The number of actions that Enter could stand for. A disabled first button turns it off.
+ACTIONS = """form => {
+    const buttons = [...form.elements].filter(node => node.type === "submit");
+    const actions = new Set(buttons.map(node => `${node.name} ${node.value} ${node.formAction}`));
+    return buttons[0].disabled ? 0 : actions.size;
+}"""
 VALUES = "nodes => nodes.map(node => node.value)"
 _numbers = count(1)
 
@@ -181,7 +187,7 @@ def test_a_form_shows_its_outcome_and_keeps_what_was_typed(service, page, case):
         user = User(page, case, q=queue, found=case.setup(store, queue))
     if case.first:
         user.load()
-        page.get_by_role("button", name=user.text(case.first)).click()
+        page.get_by_role("button", name=re.compile(user.text(case.first))).click()
         expect(page.get_by_role("status").first).to_be_visible()
     user.open()
     (check_get if user.form.get_attribute("method") == "get" else check_post)(user)

@@ -44,7 +44,7 @@ def queued(store: Tessera, queue: str) -> str:
 
 def dead(store: Tessera, queue: str, error: str = "") -> None:
     queued(store, queue)
-    fail_next(store, queue, error or f"no {queue}")
+    fail_next(store, queue, error or f"KeyError: '{queue}'")  # a cause of its own
 
 
 def two_causes(store: Tessera, queue: str) -> None:
@@ -169,13 +169,13 @@ FORMS = [
          "Running again"),
     Form("workflow.html retry", "/admin/tasks/{task_id}/workflow", TASK + "/workflow", dead_with_dependent,
          "Retry", "Retried"),
-    Form("overview.html cause", CHANGES, "/admin", dead, "Retry 1 task that failed with no {q}",
+    Form("overview.html cause", CHANGES, "/admin", dead, "Retry 1 task .*'{q}'",
          "1 task retried"),
-    Form("overview.html dismiss", CHANGES, "/admin", dead, "Dismiss 1 task that failed with no {q}",
+    Form("overview.html dismiss", CHANGES, "/admin", dead, "Dismiss 1 task .*'{q}'",
          "1 task dismissed"),
     Form("overview.html all", CHANGES, "/admin", two_causes, "Retry all", "tasks retried"),
     Form(BUTTON, "/admin/changes/{change_id}/undo", "/admin", dead, "Undo", "reverted",
-         first="Retry 1 task that failed with no {q}"),
+         first="Retry 1 task .*'{q}'"),
     Form("doubt_macros.html dismiss", "/admin/doubts/dismiss", "/admin/doubts", doubted_task, "Dismiss",
          "dismissed"),
 
