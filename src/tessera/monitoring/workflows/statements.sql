@@ -92,9 +92,9 @@ from (select result from results where serial in integers(:serials) order by res
 -- the unresolved dead ones, and the unfinished tasks of the queues `landings`. Only those in the queues `teams`, or with one of
 -- the `labels`, are listed. All lists are JSON arrays.
 select serial as value from (
-  select q.serial from json_each(:queues) u cross join questions q on q.queue = u.value::bigint cross join tasks t on t.serial = q.serial
-  where q.answered_at is null and q.is_withdrawn = 0 and t.state < 3 and (q.queue in integers(:teams)
-    or exists (select 1 from task_labels x where x.serial = q.serial and x.label in texts(:labels)))
+  select q.serial from questions q cross join tasks t on t.serial = q.serial
+  where q.queue in integers(:queues) and q.answered_at is null and q.is_withdrawn = 0 and t.state < 3
+    and (q.queue in integers(:teams) or exists (select 1 from task_labels x where x.serial = q.serial and x.label in texts(:labels)))
   order by q.question limit :limit) asking
 union select serial from (
   select t.serial from (
