@@ -15,7 +15,6 @@ from markupsafe import Markup, escape
 
 from tessera.changes.failures import failure_in
 from tessera.changes.reviews import display
-from tessera.changes.work import work_in
 from tessera.core.error_causes import error_summary, readable_error
 from tessera.core.limits import SECOND_US
 from tessera.core.names import VERSION
@@ -99,7 +98,6 @@ def _environment() -> Environment:
         figure=figure,
         sparkline=sparkline,
         error_summary=error_summary,
-        work_in=work_in,
         highlighted_lines=display.highlighted,
         state_name=state_name,
         yes_or_no=yes_or_no,
