@@ -221,10 +221,14 @@ def _repositories() -> list[Reader]:
 
 def json_document(pending: Pending, path: str | None = None) -> dict[str, Any]:
     """Return the output of `tessera review show --json`, for all files or the one at `path`."""
+    from tessera.changes.git_history.whole_diffs import WholeDiff
     from tessera.cli.review_output import json_fields
 
     review = pending.review
-    revision = pending.revision if path is None else None
+    changes = None
+    if review.revision and path is None:
+        revision = pending.revision or WholeDiff(review.revision.diff, review.git_command)
+        changes = {"since": review.revision.since, **json_fields(revision)}
     shown = (
         "title",
         "commit",
@@ -247,7 +251,7 @@ def json_document(pending: Pending, path: str | None = None) -> dict[str, Any]:
         "question_id": pending.question.question_id,
         **{name: getattr(review, name) for name in shown},
         **json_fields(pending.whole, path),
-        "changes": revision and review.revision and {"since": review.revision.since, **json_fields(revision)},
+        "changes": changes,
     }
 
 

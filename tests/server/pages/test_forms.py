@@ -14,6 +14,7 @@ from tests.server.pages.every_page import routes
 from tests.server.pages.page_parts import links
 from tests.server.pages.ui_client import Page, UiClient, parked
 from tests.server.running import serving
+from tests.support.reviews import park_for_review
 
 CHANGES = "/admin/changes"
 SCHEDULES = "/admin/schedules"
@@ -41,7 +42,7 @@ def values(response, action):
     (inside,) = re.findall(rf'<form method="post" action="{action}".*?</form>', response.text, re.DOTALL)
     areas = re.findall(r'<textarea[^>]* name="(\w+)"[^>]*>\n?(.*?)</textarea>', inside, re.DOTALL)
     return Page(inside).form(action) | {
-        name: html.unescape(text).replace("\n", "\r\n") for name, text in areas
+        name: re.sub(r"\r?\n", "\r\n", html.unescape(text)) for name, text in areas
     }
 
 
@@ -123,6 +124,22 @@ def test_a_pasted_key_is_not_sent_back(service, queue, ui):
     response = ui.send(page, f"{page}/note", 400, text=f"Use {service.admin} here")
     assert service.admin not in response.text
     assert values(response, f"{page}/note")["text"] == "Use  here"
+
+
+def test_a_pasted_key_is_not_sent_back_by_a_review_or_a_question(service, queue, ui, store):
+    review = f"/work/reviews/{park_for_review(store, queue, f'{queue}-task')}"
+    form = next(each["fields"] for each in ui.get(review).forms if each["action"] == f"{review}#decide")
+    rejected = ui.post(review, form | {"decision": "reject", "comment": f"Leaks {service.admin}"}, 400)
+    assert (service.admin in rejected.text, values(rejected, review)["comment"]) == (False, "")
+
+    other = service.key()
+    question = f"/work/tasks/{parked(service, queue)}"
+    for response in (
+        ui.send(review, review, 400, **{"at.0.11": f"Use {service.admin}"}),
+        ui.send(review, review, 200, comment=f"Use {other}"),
+        ui.send(question, question, 400, mode="json", input=f"Use {other}"),
+    ):
+        assert "Use </textarea>" in response.text
 
 
 def test_an_answer_does_not_move_to_the_next_question(service, queue, ui, store):
@@ -215,6 +232,50 @@ def test_a_new_limit_adds_to_the_present_one(queue, ui, store, is_shared):
     assert f"{path}?edit={wanted}#edit" in links(ui.get(path))
     ui.send(f"{path}?edit={wanted}", path, at_once="5")
     assert stored() == [(5, 60)]
+
+
+@pytest.mark.parametrize("form_of", ["task", "selection", "refusal"])
+def test_an_edit_keeps_what_changed_since_its_form_was_shown(queue, ui, store, form_of):
+    task_id = store.enqueue(queue=queue, kind="k", brief={"v": "<old>"})
+    response = ui.http.get(f"/admin/tasks/{task_id}")
+    if form_of == "selection":
+        selection = ui.get(f"/admin/tasks?queue={queue}").form(CHANGES)
+        response = ui.post(CHANGES, selection | {"task": task_id, "act": "edit"}, 200)
+    store.edit_tasks([task_id], brief={"v": "new"}, delay_seconds=600)
+    if form_of == "refusal":
+        response = ui.post(CHANGES, values(response, CHANGES) | {"act": "edit", "new_priority": "x"}, 400)
+    ui.post(CHANGES, values(response, CHANGES) | {"act": "edit", "new_priority": "5"})
+
+    task = store.task(task_id)
+    assert (task.priority, task.brief, bool(task.not_before)) == (5, {"v": "new"}, True)
+
+
+def test_settings_keep_what_changed_since_their_forms_were_shown(queue, ui, store):
+    page = f"/admin/queues/{queue}"
+    store.define_schedule(
+        queue, task={"queue": queue, "kind": "k", "brief": {}}, every_seconds=600, paused=True
+    )
+    store.define_limit(queue, at_once=1, per_minute=10)
+    store.set_instructions(queue, "Old")
+    store.set_retention("tasks", queue, 90)
+    schedule = values(ui.http.get(f"{SCHEDULES}?edit={queue}"), SCHEDULES)
+    limit = ui.get(f"{page}/limits?edit=queue%20%20").form(f"{page}/limits")
+    instructions = next(form["fields"] for form in ui.get(page).forms if "edit" in form["fields"])
+    period = ui.get(f"/admin/retention?what=tasks&name={queue}&days=90").form("/admin/retention/set")
+    newer = store.define_schedule(queue, task={"kind": "other", "brief": {"n": 2}}, cron="5 4 * * 1")
+    store.define_limit(queue, at_once=1, per_minute=20)
+    store.set_instructions(queue, "New")
+    store.set_retention("tasks", queue, 365)
+
+    ui.post(SCHEDULES, schedule | {"timezone": "Europe/Berlin"})
+    after = store.remove_schedule(queue)
+    assert (after.task, after.cron, after.timezone) == (newer.task, newer.cron, "Europe/Berlin")
+    ui.post(f"{page}/limits", limit | {"at_once": "5"})
+    assert [(each.at_once, each.per_minute) for each in store.limits(queue).limits] == [(5, 20)]
+    ui.post(f"{page}/instructions", instructions | {"text": "Old"})
+    assert [item.text for item in store.instructions(queue)] == ["New"]
+    ui.post("/admin/retention/set", period, 409)
+    store.set_retention("tasks", queue, None)
 
 
 def test_new_instructions_and_periods_replace_none(queue, ui, store):

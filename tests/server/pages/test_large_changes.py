@@ -7,6 +7,7 @@ from contextlib import closing, contextmanager
 import pytest
 
 import tessera
+from tests.server.pages import sign_in_command
 from tests.server.pages.ui_client import Page, UiClient
 from tests.server.running import serving
 from tests.support.large_change import TOKEN, LargeChange
@@ -66,6 +67,19 @@ def test_every_file_can_be_opened_and_commented_on(change):
         assert "It lands once it passes the check.Follow the job" in page.text
         assert JOB in [link["href"] for link in page.named("a")]
         assert decisions(page) == []
+
+
+def test_git_is_read_only_for_a_caller_who_sees_every_task(tmp_path):
+    change = LargeChange(tmp_path, small_files=0)
+    with serving(change.root) as service, closing(UiClient(service)) as ui:
+        with tessera.open(str(service.store)) as store:
+            review = f"/work/reviews/{change.park(store, 'large')}"
+        link = sign_in_command.run(service).stdout.strip()
+        for key in (service.key(queues=["code", "code.landing"]), service.key(kinds=["code", "land"]), link):
+            ui.http.cookies.clear()
+            ui.sign_in(key)
+            for address in ("/admin/team/tasks/large", "/admin/tasks/large", JOB, review):
+                assert ("only in its git repository" in ui.get(address).text) == (key != link), address
 
 
 def test_without_the_repository_the_pages_say_what_is_missing(change, tmp_path):

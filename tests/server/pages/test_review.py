@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from functools import partial
 
@@ -9,12 +10,14 @@ import pytest
 from click.testing import CliRunner
 
 import tessera
+from tessera.changes.reviews import diffs
+from tessera.changes.reviews.verdicts import Revision
 from tessera.cli.main import main
 from tessera.client import Client
 from tessera.core.errors import Forbidden
 from tests.server.pages.ui_client import Page, UiClient
 from tests.server.running import HOST, RunningService
-from tests.support.reviews import COMMIT, SECOND_ROUND, park_for_review
+from tests.support.reviews import COMMIT, FILES, SECOND_ROUND, park_for_review
 
 pytestmark = pytest.mark.costly
 
@@ -49,6 +52,19 @@ def test_a_second_review_opens_with_the_changes(
         COMMIT,
         ["src/parser.py", "restored.py"],
     )
+
+
+def test_json_has_the_stored_part_of_truncated_changes(service: RunningService, queue: str) -> None:
+    revision = Revision("a" * 40, "ann", packed_diff=diffs.pack(diffs.Diff(FILES[:1], 2, 9, 1), 10_000))
+    with tessera.open(str(service.store)) as store:
+        park_for_review(store, queue, f"{queue}-task", revision=revision)
+    shown = CliRunner().invoke(
+        main, ["review", "show", f"{queue}-task", "--json", "--store", str(service.store)]
+    )
+
+    changes = json.loads(shown.stdout)["changes"]
+    assert (changes["since"], changes["is_truncated"]) == (revision.since, True)
+    assert [file["path"] for file in changes["files"]] == ["src/parser.py"]
 
 
 def test_a_person_comments_on_lines_and_decides_once(

@@ -6,6 +6,7 @@ a time. Sizes are in *units*: a line's characters, plus `LINE_UNITS` for the row
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from itertools import groupby
@@ -23,6 +24,7 @@ LINE_UNITS: Final = 75
 SHORT_UNITS_MAX: Final = 100_000  # about 800 lines
 PAGE_UNITS_MAX: Final = 300_000  # of all short files on a page
 PART_UNITS_MAX: Final = 500_000
+MARGIN_UNITS: Final = 30_000  # on each side of a part; enough for a private key
 
 
 class Place(NamedTuple):
@@ -41,6 +43,7 @@ class ShownFile(NamedTuple):
     lines: list[Line]
     is_folded: bool = False
     has_more: bool = False  # another part follows
+    margins: tuple[Sequence[Line], Sequence[Line]] = ((), ())  # the lines around a part, for redacting it
 
 
 @dataclass(frozen=True)
@@ -124,19 +127,20 @@ def _short_files(whole: WholeDiff, indexes: range) -> dict[int, list[Line]]:
 
 def _part(whole: WholeDiff, index: int, part: int) -> ShownFile:
     file = whole.diff.files[index]
+    before: list[Line] = []
     kept: list[Line] = []
-    units = 0
+    after: list[Line] = []
+    units = -(part - 1) * PART_UNITS_MAX  # from the start of the part
     with closing(whole.lines([index])) as lines:
         for _, line in lines:
-            current = units // PART_UNITS_MAX + 1
-            if current > part and kept:
-                return ShownFile(index, file, kept, has_more=True)
-            if current == part:
-                kept.append(line)
+            if units >= PART_UNITS_MAX + MARGIN_UNITS:
+                break
+            if units >= -MARGIN_UNITS:
+                (before if units < 0 else kept if units < PART_UNITS_MAX else after).append(line)
             units += _units(line)
     if not kept and part != 1:
         raise NotFound("this file has no such part: open it from the list of files")
-    return ShownFile(index, file, kept)
+    return ShownFile(index, file, kept, has_more=bool(after), margins=(before, after))
 
 
 def _units(line: Line) -> int:

@@ -1,29 +1,39 @@
 """Load the diffs that `templates/diff.html` shows, for a review, a task's card and a job.
 
 The query names a file by its index in the change, so no path from a request ever reaches git.
+
+A review shows exactly what would land. Elsewhere, lines from git are redacted by format, and by the secrets
+in the service's environment and in the `.env` files at the top of the main checkout. Values that only the
+worker knew, such as its own variables, are redacted only in the stored part of the diff.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
+from bisect import bisect
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
+from itertools import accumulate
+from operator import itemgetter
 from typing import Final
 
 import msgspec
 
 from tessera import models
 from tessera.changes.git_history import whole_diffs
-from tessera.changes.git_history.diff_pages import DiffPage, Place, page_of
+from tessera.changes.git_history.diff_pages import DiffPage, Place, ShownFile, page_of
 from tessera.changes.git_history.reader import Reader
 from tessera.changes.git_history.whole_diffs import WholeDiff
 from tessera.changes.reviews import questions
 from tessera.changes.reviews.verdicts import Review, review_in
 from tessera.changes.work import Work
 from tessera.core.errors import Forbidden, NotFound
-from tessera.core.redaction import Redactor
+from tessera.core.redaction import Redactor, excerpt
+from tessera.core.secret_names import secrets_in_variables
 from tessera.repository.git.review_refs import repositories_of
+from tessera.repository.processes import known_secrets
 from tessera.server.pages.page_request import PageActions, PageRequest, query_number
 
 QUERY: Final = Place._fields
@@ -40,7 +50,7 @@ async def of_work(actions: PageActions, request: PageRequest, work: Work | None)
     """Return the requested page of an agent's diff, or None if the agent has changed nothing."""
     if work is None or not work.diff.file_count:
         return None
-    return await asyncio.to_thread(_page_of_work, work, actions.git, place_in(request))
+    return await asyncio.to_thread(_page_of_work, work, actions.git_for(request), place_in(request))
 
 
 async def of_reviews(
@@ -50,9 +60,8 @@ async def of_reviews(
     wholes = {}
     for question in [each for each in asked if each.purpose == "review"][:REVIEWS_MAX]:
         with suppress(Forbidden, NotFound):
-            wholes[question.question_id] = await whole_of(
-                actions, await review_of(actions, request, question)
-            )
+            review = await review_of(actions, request, question)
+            wholes[question.question_id] = await whole_of(review, actions.git_for(request))
     return wholes
 
 
@@ -65,24 +74,39 @@ async def review_of(actions: PageActions, request: PageRequest, question: models
     return review
 
 
-async def whole_of(actions: PageActions, review: Review) -> WholeDiff:
+async def whole_of(review: Review, git: Reader | None) -> WholeDiff:
     """Return the diff that a review decides on."""
-    return await asyncio.to_thread(lambda: whole_diffs.of_review(review, repositories_of(actions.git)))
+    return await asyncio.to_thread(lambda: whole_diffs.of_review(review, repositories_of(git)))
 
 
-async def revision_of(actions: PageActions, review: Review) -> WholeDiff | None:
+async def revision_of(review: Review, git: Reader | None) -> WholeDiff | None:
     """Return the changes since a person's last review, or None unless all of them can be shown."""
-    return await asyncio.to_thread(lambda: whole_diffs.of_revision(review, repositories_of(actions.git)))
+    return await asyncio.to_thread(lambda: whole_diffs.of_revision(review, repositories_of(git)))
 
 
 def _page_of_work(work: Work, git: Reader | None, place: Place) -> DiffPage:
     """Load a page without secrets. The stored hunks are redacted already, but those from git are not."""
     page = page_of(whole_diffs.of_work(work, repositories_of(git)), place)
-    redact = Redactor().redact
-    files = [
-        shown
-        if shown.file.patch
-        else shown._replace(lines=[line._replace(text=redact(line.text)) for line in shown.lines])
-        for shown in page.files
-    ]
-    return replace(page, files=files)
+    if git is None or page.whole.source is None:
+        return page
+    redactor = Redactor(secrets_in_variables(os.environ))
+    checkout = git.common_dir.parent
+    with suppress(OSError):
+        redactor.add(known_secrets.in_env_files(checkout, os.listdir(checkout)))
+    return replace(
+        page, files=[each if each.file.patch else _redacted(each, redactor) for each in page.files]
+    )
+
+
+def _redacted(shown: ShownFile, redactor: Redactor) -> ShownFile:
+    """Redact a file's lines as one text, because a secret can span lines, pieces of a line, and parts."""
+    before, after = shown.margins
+    texts = [line.text if line.sign == "…" else f"\n{line.text}" for line in (*before, *shown.lines, *after)]
+    text = "".join(texts)
+    spans = redactor.spans(text)
+    lines = []
+    for line, end in zip(shown.lines, list(accumulate(map(len, texts)))[len(before) :], strict=False):
+        start = end - len(line.text)
+        inside = spans[bisect(spans, start, key=itemgetter(1)) : bisect(spans, end, key=itemgetter(0))]
+        lines.append(line._replace(text=excerpt(text, inside, start, end)))
+    return shown._replace(lines=lines)

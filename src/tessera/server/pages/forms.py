@@ -18,6 +18,9 @@ A form is recognised by its action, its last text field and its hidden fields. T
 moves to a form about another thing, such as a task's next question. Hidden fields that change with time must
 be in `_VOLATILE`.
 
+A form that edits something must not write the fields for which `request.is_untouched` is true. Their values
+may be out of date.
+
 This module edits rendered HTML. Templates escape all data, so its patterns match only real tags.
 
 Why: docs/decisions/web-ui.md#forms
@@ -34,12 +37,13 @@ from typing import Final, NamedTuple
 
 from tessera.server.pages.user_text import text
 
-# The fields that every form gets: its page's address, its identity, and the names of its text fields.
+# The fields that every form gets: its page's address, its identity, and its text fields' names and values.
 PAGE: Final = "_page"
 _IDENTITY: Final = "_form"
 _TYPED: Final = "_typed"
+SHOWN: Final = "_shown"  # the `fingerprint` of each value
 SCRIPTED: Final = "_scripted"  # added by live.js, which follows redirects itself
-OWN_FIELDS: Final = (PAGE, _IDENTITY, _TYPED, SCRIPTED)
+OWN_FIELDS: Final = (PAGE, _IDENTITY, _TYPED, SHOWN, SCRIPTED)
 
 _VOLATILE: Final = ("form", "next", "seen", "until")
 _MAIN: Final = re.compile(r"(<main\b[^>]*>)(.*)(?=</main>)", re.DOTALL)
@@ -62,8 +66,8 @@ class Refusal(NamedTuple):
     values: Mapping[str, Sequence[str]]
 
     def value(self, name: str) -> str:
-        """Return a field's value, without any API key that was pasted into it."""
-        return _API_KEY.sub("", next(iter(self.values.get(name, ())), ""))
+        """Return a field's value."""
+        return next(iter(self.values.get(name, ())), "")
 
 
 def finish(page: str, address: str, result: str, refusal: Refusal | None) -> str:
@@ -76,6 +80,22 @@ def finish(page: str, address: str, result: str, refusal: Refusal | None) -> str
         content = _with_refusal(content, refusal)
     notice = f'<p id="result" role="status" dir="auto">{escape(text(result))}</p>\n' if result else ""
     return page[: main.start()] + notice + main[1] + content + page[main.end() :]
+
+
+def without_keys(page: str, submitted: Mapping[str, Sequence[str]]) -> str:
+    """Remove from a page every API key that was pasted into the submitted form."""
+    keys = {key for values in submitted.values() for value in values for key in _API_KEY.findall(value)}
+    return _API_KEY.sub(lambda key: "" if key[0] in keys else key[0], page) if keys else page
+
+
+def plain(value: str) -> str:
+    """Undo what a browser does to the text of a field."""
+    return value.replace("\r\n", "\n").replace("\r", "\n").replace("\0", "\ufffd").strip()
+
+
+def fingerprint(name: str, value: str) -> str:
+    """Return a digest of a text field's name and value."""
+    return hashlib.sha256(f"{name}={plain(value)}".encode(errors="replace")).hexdigest()[:16]
 
 
 def shows_refusal(page: bytes) -> bool:
@@ -91,12 +111,14 @@ def _identified(content: str, address: str) -> str:
         if _attributes(form[1]).get("method") != "post":
             return form[0]
         controls = _controls(form[2])
-        typed = [each["name"] for each in controls if each.get("type") not in ("hidden", *_CHOICES)]
+        texts = [each for each in controls if each.get("type") not in ("hidden", *_CHOICES)]
+        typed = [each["name"] for each in texts]
+        shown = " ".join(fingerprint(each["name"], each.get("value", "")) for each in texts)
         hidden = [each for each in controls if each.get("type") == "hidden" and each["name"] not in _VOLATILE]
         identity = hashlib.sha256(repr((_attributes(form[1]).get("action"), typed[-1:], hidden)).encode())
         seen[identity.hexdigest()] += 1
         name = f"{identity.hexdigest()[:12]}-{seen[identity.hexdigest()]}"
-        fields = {PAGE: address, _IDENTITY: name, _TYPED: " ".join(typed)}
+        fields = {PAGE: address, _IDENTITY: name, _TYPED: " ".join(typed), SHOWN: shown}
         inputs = (f'<input type="hidden" name="{key}" value="{escape(fields[key])}">' for key in fields)
         return _with(form[1], {"data-form": name}) + form[2] + "".join(inputs)
 
@@ -160,7 +182,7 @@ def _filled(control: str, refusal: Refusal, invalid_name: str) -> str:
     tag = control[:end]
     attributes = _attributes(tag)
     name = attributes.get("name")
-    if name is None or attributes.get("type") in ("hidden", "password"):
+    if name is None or (attributes.get("type") in ("hidden", "password") and name != SHOWN):
         return control
     values = refusal.values.get(name, ())
     if name == invalid_name:
@@ -195,8 +217,12 @@ def _unfolded(start: str) -> str:
 
 
 def _controls(html: str) -> list[dict[str, str]]:
-    """Return the attributes of each named input, text area and select."""
-    found = (_attributes(control[0].partition(">")[0]) for control in _CONTROL.finditer(html))
+    """Return the attributes of each named input, text area and select. A text area's text is its `value`."""
+    found = []
+    for control in _CONTROL.finditer(html):
+        tag, _, inside = control[0].partition(">")
+        content = {"value": unescape(inside.removesuffix("</textarea>"))} if control[1] == "textarea" else {}
+        found.append(_attributes(tag) | content)
     return [attributes for attributes in found if "name" in attributes]
 
 

@@ -20,7 +20,7 @@ from urllib.parse import parse_qsl, quote, urlencode
 
 from tessera import models
 from tessera.access.api_keys import digest
-from tessera.access.grants import Caller
+from tessera.access.grants import Caller, sees_workspace
 from tessera.access.guard import Guarded
 from tessera.access.rows import KeyRow
 from tessera.api.operations import OPERATIONS
@@ -124,6 +124,10 @@ class PageRequest:
             return text
         raise InvalidRequest(f"{name}: must not be blank")
 
+    def is_untouched(self, name: str) -> bool:
+        """Return True if a text field has the value with which its form was shown."""
+        return forms.fingerprint(name, self.form_value(name)) in self.form_origin.get(forms.SHOWN, [""])[0]
+
     def page_address(self) -> str:
         """Return the path and query of the requested page, or of the page that has the submitted form."""
         if self.http.method == "POST":
@@ -161,7 +165,7 @@ class PageActions:
     def __init__(
         self, engine: AsyncEngine, keys: KeyCache, bodies: BodyReader, runtime: Runtime, git: Reader | None
     ) -> None:
-        self.git = git  # of the repository in which work lands, if the service can reach it
+        self._git = git  # of the repository in which work lands, if the service can reach it
         self.engine = engine
         self.keys = keys
         self.runtime = runtime
@@ -169,6 +173,15 @@ class PageActions:
         self.bodies = bodies
         self.key_name_query = Guarded(_key_name, None)  # checks that the key is valid, and returns its name
         self._operations = {name: OPERATIONS[name].run() for name in OPERATIONS}
+
+    def git_for(self, request: PageRequest) -> Reader | None:
+        """Return the service's repository, unless the caller is limited to some of the store's tasks.
+
+        Any worker can name any commit in an output or a checkpoint, so access to a task proves nothing.
+        """
+        caller = request.caller
+        sees_all = caller.queues is None and caller.kinds is None and sees_workspace(caller, None)
+        return self._git if sees_all else None
 
     async def read(self, request: PageRequest, operation: str | Guarded, params: Any) -> Any:
         """Run a read-only operation as the signed-in caller."""
@@ -184,18 +197,26 @@ class PageActions:
     async def save(self, request: PageRequest, verb: str, params: T, as_new: Callable[..., T]) -> Any:
         """Run an operation that creates or replaces something. Only a form with the field `edit` replaces.
 
-        For any other form, `as_new` is called like the operation, in the same transaction. It returns
-        parameters that replace nothing, or raises an error.
+        For any other form, `as_new` returns parameters that replace nothing, as in `write_prepared`.
         """
         if request.form_value("edit"):
             return await self.write(request, verb, params)
+        return await self.write_prepared(request, verb, params, as_new)
+
+    async def write_prepared(
+        self, request: PageRequest, verb: str, params: T, prepare: Callable[..., T]
+    ) -> Any:
+        """Run a write operation with the parameters that `prepare` returns, unless that raises an error.
+
+        `prepare` is called like the operation, in the same transaction.
+        """
         row = OPERATIONS[verb]
 
         @wraps(row.function)  # engines choose their locks by the operation's name
-        def create_only(tx: Transaction, runtime: Runtime, caller: Caller, wanted: T) -> Any:
-            return row.function(tx, runtime, caller, as_new(tx, runtime, caller, wanted))
+        def prepared(tx: Transaction, runtime: Runtime, caller: Caller, wanted: T) -> Any:
+            return row.function(tx, runtime, caller, prepare(tx, runtime, caller, wanted))
 
-        return await self.engine.submit(Guarded(create_only, authorize=row.authorize), request.caller, params)
+        return await self.engine.submit(Guarded(prepared, authorize=row.authorize), request.caller, params)
 
     async def load_session(self, request: PageRequest) -> None:
         """Load the session named by the request's cookie and path prefix, if any."""
@@ -298,7 +319,8 @@ def render(
         **context,
     )
     address = "" if session is None else request.page_address()
-    body = forms.finish(body.decode(), address, request.result, request.refusal).encode(errors="replace")
+    finished = forms.finish(body.decode(), address, request.result, request.refusal)
+    body = forms.without_keys(finished, request.form).encode(errors="replace")
     policy = POLICY if session is None and not scripts else POLICY_LIVE
     tag = b'"%s"' % hashlib.sha256(body).hexdigest()[:32].encode()
     headers = [HTML, NO_STORE, policy, *SECURITY_HEADERS, (b"etag", tag), *(extra_headers or [])]

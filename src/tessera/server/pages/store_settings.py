@@ -6,6 +6,7 @@ values of an existing one. Only the latter replaces anything.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Final, TypeVar
 
 import msgspec
@@ -81,8 +82,12 @@ class LimitPages(Handlers):
             if not (numbers or request.form_value("edit")):
                 raise InvalidRequest("enter the number of concurrent tasks, the starts per minute, or both")
             limit = _params_from_form(request, models.DefineLimit, **numbers)
-            await self._actions.save(request, "define_limit", limit, _new_limit)
-            return _to_limits(request, "Limit saved." if numbers else "Limit removed.")
+            saved = await self._actions.write_prepared(
+                request, "define_limit", limit, partial(_limit, request)
+            )
+            return _to_limits(
+                request, "Limit saved." if saved.at_once or saved.per_minute else "Limit removed."
+            )
         if request.form_value("kind").strip() or not (resource := request.form_value("resource").strip()):
             raise InvalidRequest(
                 "to set a limit across all queues, enter a resource (such as provider:openai) "
@@ -90,7 +95,9 @@ class LimitPages(Handlers):
             )
         # Saved even if all numbers are blank, because it also makes a pause apply to all queues.
         params = models.decode(strict_json({"resource": resource, **numbers}), models.DefineSharedLimit)
-        await self._actions.save(request, "define_shared_limit", params, _new_shared_limit)
+        await self._actions.write_prepared(
+            request, "define_shared_limit", params, partial(_shared_limit, request)
+        )
         return _to_limits(request, "Limit saved.")
 
     async def unshare(self, request: PageRequest) -> Response:
@@ -117,25 +124,32 @@ def _to_limits(request: PageRequest, result: str) -> Response:
     return done(request, path_of("admin", "queues", request.path_params["queue"], "limits"), result)
 
 
-def _new_limit(
-    tx: Transaction, runtime: Runtime, caller: Caller, new: models.DefineLimit
+def _limit(
+    request: PageRequest, tx: Transaction, runtime: Runtime, caller: Caller, new: models.DefineLimit
 ) -> models.DefineLimit:
     stored = queue_limits.limits(tx, runtime, caller, models.AskLimits(new.queue, limit=1)).limits
-    return _added_to(new, [item for item in stored if (item.kind, item.resource) == (new.kind, new.resource)])
+    return _merged(
+        request, new, [item for item in stored if (item.kind, item.resource) == (new.kind, new.resource)]
+    )
 
 
-def _new_shared_limit(
-    tx: Transaction, runtime: Runtime, caller: Caller, new: models.DefineSharedLimit
+def _shared_limit(
+    request: PageRequest, tx: Transaction, runtime: Runtime, caller: Caller, new: models.DefineSharedLimit
 ) -> models.DefineSharedLimit:
     stored = queue_limits.shared_limits(tx, runtime, caller, models.AskSharedLimits(limit=1)).limits
-    return _added_to(new, [item for item in stored if item.resource == new.resource])
+    return _merged(request, new, [item for item in stored if item.resource == new.resource])
 
 
-def _added_to(new: NewLimit, stored: list[Any]) -> NewLimit:
-    """Return a new limit with the numbers of the stored limit for the same tasks, unless they conflict."""
+def _merged(request: PageRequest, new: NewLimit, stored: list[Any]) -> NewLimit:
+    """Return the form's limit with the numbers of the stored limit for the same tasks.
+
+    An edit replaces the numbers that the user has changed. A new limit must not conflict with any.
+    """
     kept = {
         name: number for item in stored for name in _LIMIT_FIELDS if (number := getattr(item, name, None))
     }
+    if request.form_value("edit"):
+        return replace(new, **{name: kept.get(name) for name in _LIMIT_FIELDS if request.is_untouched(name)})
     for name, number in kept.items():
         if getattr(new, name) not in (None, number):
             raise InvalidState(f"{name}: already limited to {number:,}; use Edit to change that limit")
@@ -199,18 +213,26 @@ class SchedulePages(Handlers):
         """Create or update a schedule from the form."""
         name = request.required_text("name")
         present = await self._present(request, name) if request.form_value("edit") else {}
-        task: dict[str, object] = {field: request.required_text(field) for field in ("queue", "kind")}
+        untouched = set(filter(request.is_untouched, request.form)) if present else set()
+        task: dict[str, object] = {
+            field: request.required_text(field) for field in ("queue", "kind") if field not in untouched
+        }
         brief = request.form_text("brief") or "{}"
-        if is_changed("brief", brief, present.get("brief", "")):
+        if "brief" not in untouched and is_changed("brief", brief, present.get("brief", "")):
             try:
                 task["brief"] = document(brief)
             except ValueError as error:
                 raise InvalidRequest(f"brief: {error}") from error
-        fields = {"name": name, "task": task, "timezone": request.form_text("timezone") or "UTC"}
+        fields: dict[str, object] = {
+            "name": name,
+            "task": task,
+            "timezone": request.form_text("timezone") or "UTC",
+        }
         if "every_seconds" in request.form:
-            body = strict_json({**fields, "every_seconds": _number(request, "every_seconds")})
+            fields["every_seconds"] = _number(request, "every_seconds")
         else:
-            body = strict_json({**fields, "cron": request.required_text("cron")})
+            fields["cron"] = request.required_text("cron")
+        body = strict_json({field: value for field, value in fields.items() if field not in untouched})
         params = models.decode(body, models.DefineSchedule)
         await self._actions.save(request, "define_schedule", params, _new_schedule)
         return done(request, "/admin/schedules", "Schedule saved.")
@@ -275,7 +297,7 @@ class RetentionPage(Handlers):
         """Set the retention period that was previewed."""
         fields = {name: request.form_value(name) for name in ("what", "name", "days")}
         params = models.convert(fields, models.SetRetention)
-        await self._actions.save(request, "set_retention", params, _new_period)
+        await self._actions.write_prepared(request, "set_retention", params, partial(_as_previewed, request))
         return done(
             request, "/admin/retention", "Retention period saved. Older data will be deleted gradually."
         )
@@ -294,9 +316,10 @@ def _period(retention: models.Retention, what: str, name: str) -> models.Term | 
     return next((term for term in terms if (term.what, term.name) == (what, name)), None)
 
 
-def _new_period(
-    tx: Transaction, runtime: Runtime, caller: Caller, new: models.SetRetention
+def _as_previewed(
+    request: PageRequest, tx: Transaction, runtime: Runtime, caller: Caller, new: models.SetRetention
 ) -> models.SetRetention:
-    if _period(periods.retention(tx, runtime, caller, Nothing()), new.what, new.name):
+    stored = _period(periods.retention(tx, runtime, caller, Nothing()), new.what, new.name)
+    if stored and str(stored.days) != request.form_value("replaces"):
         raise InvalidState("a period for this data has been set since the preview; preview yours again")
     return new

@@ -188,14 +188,16 @@ class QueuePage(Handlers):
     async def instruct(self, request: PageRequest) -> Response:
         """Add or edit the instructions for a queue, or for one kind of task in it."""
         is_edit = bool(request.form_value("edit"))
+        page = path_of("admin", "queues", request.path_params["queue"])
+        if is_edit and request.is_untouched("text"):
+            return done(request, page, "Nothing was changed.")
         text = request.form_text("text") if is_edit else request.required_text("text")
         fields = {**request.path_params, "text": text}
         if kind := request.form_value("kind").strip():
             fields["kind"] = kind
         params = models.convert(fields, models.SetInstructions)
         await self._actions.save(request, "set_instructions", params, _new_instructions)
-        result = "Instructions saved." if text else "Instructions removed."
-        return done(request, path_of("admin", "queues", params.queue), result)
+        return done(request, page, "Instructions saved." if text else "Instructions removed.")
 
 
 def _new_instructions(

@@ -146,8 +146,9 @@ class ReviewPage(Handlers):
         params = models.convert(request.path_params, models.QuestionRef)
         question: models.Question = await self._actions.read(request, "question", params)
         review = await diff_views.review_of(self._actions, request, question)
-        whole = await diff_views.whole_of(self._actions, review)
-        return _Loaded(question, review, whole, await diff_views.revision_of(self._actions, review))
+        git = self._actions.git_for(request)
+        whole = await diff_views.whole_of(review, git)
+        return _Loaded(question, review, whole, await diff_views.revision_of(review, git))
 
     async def _is_open(self, request: PageRequest, question: models.Question) -> bool:
         params = models.ListQuestions(task_id=question.task_id, open=True)
@@ -194,7 +195,7 @@ class ReviewPage(Handlers):
             comments=comments,
             own=own,
             is_open=is_open,
-            entered=request.form_text("comment"),
+            entered="" if request.form_value("decision") == REJECT else request.form_text("comment"),
             job_noun="job" if is_job else "task",
             job_path=path_of("admin", "tasks", task_id, *(["workflow"] if is_job else [])),
         )

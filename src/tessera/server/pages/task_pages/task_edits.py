@@ -16,6 +16,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.redaction import MARK, redact
 from tessera.core.time_parsing import seconds
 from tessera.core.timestamps import instant_us
+from tessera.server.pages.forms import plain
 
 INPUT_BYTES_MAX: Final = 100_000  # a longer input is not put into the form
 _TIMES: Final = {"delay": "delay_seconds", "end": "cancel_after_seconds"}
@@ -61,7 +62,7 @@ def editable_json(value: bytes) -> str:
 
 def is_changed(name: str, entered: str, shown: str) -> bool:
     """Return True if the user has changed a field. Raise `InvalidRequest` if that would lose a secret."""
-    if _plain(entered) == _plain(shown):
+    if plain(entered) == plain(shown):
         return False
     if MARK in entered and MARK in shown:
         raise InvalidRequest(f"{name}: {MARK} stands for a secret that is not shown; enter its value again")
@@ -73,7 +74,7 @@ def edits(form: Mapping[str, Sequence[str]], present: Mapping[str, str], now_us:
 
     A blank field changes nothing, except that it removes a time.
     """
-    entered = {name.removeprefix("new_"): _plain(form[name][0]) for name in form if name.startswith("new_")}
+    entered = {name.removeprefix("new_"): plain(form[name][0]) for name in form if name.startswith("new_")}
     changes: dict[str, object] = {}
     for name, text in entered.items():
         if not (text or name in _TIMES) or not is_changed(name, text, present.get(name, "")):
@@ -85,11 +86,6 @@ def edits(form: Mapping[str, Sequence[str]], present: Mapping[str, str], now_us:
     if not changes:
         raise InvalidRequest("change at least one field")
     return changes
-
-
-def _plain(text: str) -> str:
-    """Undo what a browser does to the text of a field."""
-    return text.replace("\r\n", "\n").replace("\r", "\n").replace("\0", "\ufffd").strip()
 
 
 def _edit(name: str, text: str, now_us: int) -> dict[str, object]:

@@ -308,7 +308,10 @@ class Tasks(RetryHandlers):
     ) -> Progress:
         """Start to cancel or edit tasks. Raise an error if none was changed, so that the form is kept."""
         if action == "edit":
-            edits = task_edits.edits(request.form, present, self._actions.runtime.now_us())
+            touched = {
+                name: values for name, values in request.form.items() if not request.is_untouched(name)
+            }
+            edits = task_edits.edits(touched, present, self._actions.runtime.now_us())
             progress = await self._changes.edit(request, selection, edits)
         elif reason := request.form_text("reason"):
             progress = await self._changes.cancel(request, selection, reason)

@@ -74,7 +74,11 @@ async def change_states(
     landings: dict[landed.TaskIds, Landed] = {
         (chain.tasks[0].task_id,): chain.shown_landed for chain, _ in changes.values() if chain.shown_landed
     }
-    verdicts = await asyncio.to_thread(landed.in_own_branches, actions.git, landings) if landings else {}
+    verdicts = (
+        await asyncio.to_thread(landed.in_own_branches, actions.git_for(request), landings)
+        if landings
+        else {}
+    )
     states = {}
     for task_id, (chain, position) in changes.items():
         verdict = verdicts.get((chain.tasks[0].task_id,))
@@ -105,7 +109,7 @@ class TeamPages(Handlers):
             request,
             "team.html",
             board=board,
-            verdicts=await self._verdicts(board.cards.get(Stage.LANDED, ())),
+            verdicts=await self._verdicts(request, board.cards.get(Stage.LANDED, ())),
             asked=params,
             page=int(page),
             destinations=await self._actions.read(request, DESTINATIONS, None),
@@ -114,12 +118,12 @@ class TeamPages(Handlers):
             warnings=await self._forge_questions(request, board),
         )
 
-    async def _verdicts(self, shown: Iterable[cards.Card]) -> dict[str, landed.Verdict]:
+    async def _verdicts(self, request: PageRequest, shown: Iterable[cards.Card]) -> dict[str, landed.Verdict]:
         """Return what git shows of the cards' landed work, by task id."""
         landings: dict[landed.TaskIds, Landed] = {
             (card.task_id,): card.landed for card in shown if card.landed
         }
-        verdicts = await asyncio.to_thread(landed.in_own_branches, self._actions.git, landings)
+        verdicts = await asyncio.to_thread(landed.in_own_branches, self._actions.git_for(request), landings)
         return {task_ids[0]: verdict for task_ids, verdict in verdicts.items()}
 
     async def _forge_questions(self, request: PageRequest, board: Board) -> list[tuple[str, str, bool]]:
@@ -150,7 +154,7 @@ class TeamPages(Handlers):
         check_query(request.fields, *diff_views.QUERY)
         details: cards.Details = await self._actions.read(request, _DETAILS, TaskRef(request.task_id()))
         recent = await self._actions.read(request, RECENT, TaskRef(task_id=details.card.task_id))
-        verdict = (await self._verdicts([details.card])).get(details.card.task_id)
+        verdict = (await self._verdicts(request, [details.card])).get(details.card.task_id)
         notes = [
             note
             for step in recent

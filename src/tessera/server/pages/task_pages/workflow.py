@@ -87,7 +87,8 @@ class WorkflowPage(RetryHandlers):
         sizes = JOB_TASKS[bool(stage) or show_all == "tasks"], JOB_MESSAGES[show_all == "messages"]
         ask = AskJob(flow, *sizes, "landed" if stage == MISSING else stage)
         page: JobPage = await self._actions.read(request, _JOB, ask)
-        page = page._replace(job=await asyncio.to_thread(jobs.checked, page.job, self._actions.git))
+        git = self._actions.git_for(request)
+        page = page._replace(job=await asyncio.to_thread(jobs.checked, page.job, git))
         questions = [task.question for task in page.waiting if task.question]
         return await self._attention.page(
             request,
