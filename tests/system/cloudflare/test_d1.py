@@ -66,7 +66,7 @@ def test_every_statement_is_prepared(databases: Iterator[str]) -> None:
                 *guards.size_checks([bind_values(statement.size(), nulls)] * 30),
             ]
             if guards.compares_many(statement):
-                checks.append(guards.require(SqlExpression(statement.each_is_now(), ["[]"]), name))
+                checks.append(guards.require(SqlExpression(statement.all_unchanged_sql(), ["[]"]), name))
             statements += [BoundStatement(f"{bound.text} limit 0", bound.values) for bound in checks]
     assert max(len(bound.text) for bound in statements) < TEXT_BYTES_MAX
     assert max(len(bound.values) for bound in statements) < PARAMETERS_MAX
