@@ -111,6 +111,7 @@ def test_fenced_json_and_a_decimal_comma(cli) -> None:
 @pytest.mark.parametrize("name", RELEASED)
 def test_a_plan_that_the_release_stored_is_neither_refused_nor_repeated(cli, store, name, finished) -> None:
     Path(".git").mkdir()
+    Path(".git/HEAD").touch()
     Path("plan.md").write_text(RELEASED[name]["text"])
     for number, request in enumerate(RELEASED[name]["tasks"]):
         store.enqueue(request)

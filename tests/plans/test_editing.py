@@ -20,6 +20,7 @@ RENUMBERED = PHASES.replace("## Phase 2: API", "## Phase 2: Cache\n- [ ] Test\n#
 def released(lists, name):
     """Store a plan as 3f1cb8f7 did, and return its text."""
     (lists.directory / ".git").mkdir()
+    (lists.directory / ".git/HEAD").touch()
     for request in RELEASED[name]["tasks"]:
         lists.store.enqueue(request)
     return RELEASED[name]["text"]

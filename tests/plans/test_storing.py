@@ -9,7 +9,7 @@ import pytest
 from tessera import Tessera
 from tessera.core.errors import Unavailable
 from tessera.landing.dependencies import task_status
-from tessera.plans import importer, storing, tasks
+from tessera.plans import identity, importer, storing, tasks
 from tests.plans.sample_plans import phases
 from tests.plans.stored_lists import Lists
 
@@ -110,6 +110,31 @@ def test_another_file_has_its_own_tasks_unless_it_was_renamed(lists: Lists) -> N
     assert lists.up(text, "b.md") == {"new": 2}
     (lists.directory / "a.md").unlink()
     assert lists.up(text, "c.md") == {"done": 2}
+
+
+def test_a_repository_that_appears_around_a_plan_repeats_no_task(lists: Lists) -> None:
+    lists.up("- [ ] Release\n")
+    lists.work()
+    (lists.directory / ".git").mkdir()
+    assert identity.repository_of(lists.directory) is None
+    assert lists.up("- [ ] Release\n") == {"done": 1}
+
+    (lists.directory / ".git/HEAD").touch()
+    assert identity.repository_of(lists.directory) == lists.directory
+    assert lists.up("- [ ] Release\n") == {"done": 1}
+    assert lists.warnings == []
+
+
+def test_a_repository_that_disappears_around_a_plan_repeats_no_task(lists: Lists) -> None:
+    (lists.directory / ".git").write_text("gitdir: elsewhere")
+    (lists.directory / "plan.md").write_text("- [ ] Release\n")
+    plan = importer.read_plan(lists.directory / "plan.md")
+    plan.checkout = str(lists.directory)
+    storing.store(lists.store, plan, tasks.of(plan, "q"), "q")
+    lists.work()
+
+    (lists.directory / ".git").unlink()
+    assert lists.up("- [ ] Release\n") == {"done": 1}
 
 
 def test_edits_reach_tasks_that_have_not_started(lists: Lists) -> None:

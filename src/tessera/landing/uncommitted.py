@@ -20,6 +20,7 @@ from typing import Final
 
 from tessera.changes.calls import Call, Snapshot
 from tessera.changes.problems import Kind
+from tessera.core.locations.git_layout import is_checkout
 from tessera.core.redaction import Redactor
 from tessera.landing.gates import inspection
 from tessera.landing.gates.findings import Change
@@ -147,7 +148,7 @@ class _FileFilter:
         try:
             file_status = file.lstat()
             if stat.S_ISDIR(file_status.st_mode):
-                return "" if "U" in status and not (file / ".git").exists() else "another repository"
+                return "" if "U" in status and not is_checkout(file) else "another repository"
             if not stat.S_ISREG(file_status.st_mode):
                 return "" if stat.S_ISLNK(file_status.st_mode) else "not a regular file"
             if file_status.st_size > self._megabytes_max * 1e6:

@@ -29,6 +29,7 @@ from msgspec import Struct
 
 from tessera.changes.names import PLAN_ID_PREFIX
 from tessera.core.documents import lenient
+from tessera.core.locations.git_layout import is_checkout
 from tessera.plans import numbering, vocabulary
 from tessera.plans.model import Item, Plan
 
@@ -108,16 +109,19 @@ def sources_of(plan: Plan, known_file: str | None = None) -> dict[Item, Source]:
 
 
 def named_sources(
-    plan: Plan, known_file: str | None = None, *, verbatim: bool = False
+    plan: Plan, known_file: str | None = None, *, verbatim: bool = False, checkout: str | None = None
 ) -> Iterator[tuple[Item, str, Source]]:
-    """Yield each plan item, the hash that it shares with its namesakes, and its `Source`."""
+    """Yield each plan item, the hash that it shares with its namesakes, and its `Source`.
+
+    With `checkout`, name the files as if that directory were their repository, or with "" as if they had none.
+    """
     names = Names(plan, verbatim=verbatim)
     name_of = cache(_name_of)
     digest_of = cache(names.digest)
     seen: Counter[str] = Counter()
     paths: dict[Item | None, str] = {None: ""}
     for item in plan.items:
-        file = known_file or name_of(item.place.file)
+        file = known_file or name_of(item.place.file, checkout)
         title = names.digest(_without_key(item), item.body)
         headings = [digest_of(heading) for heading in item.id_headings or item.headings]
         section = digest(*headings)
@@ -180,7 +184,7 @@ def digest(*parts: str) -> str:
 
 def repository_of(path: Path) -> Path | None:
     """Return the root of the checkout that contains an absolute path."""
-    return next((directory for directory in (path, *path.parents) if (directory / ".git").exists()), None)
+    return next(filter(is_checkout, (path, *path.parents)), None)
 
 
 def _without_key(item: Item) -> str:
@@ -192,7 +196,7 @@ def _without_key(item: Item) -> str:
     return rest if rest and first.strip("*_`[]:.)") == item.key else item.title
 
 
-def _name_of(file: str) -> str:
+def _name_of(file: str, checkout: str | None) -> str:
     """Return a stable name for `file`: its path within its repository, or else its absolute path.
 
     Return "" for a pipe, or anything else that is not a regular file.
@@ -200,8 +204,9 @@ def _name_of(file: str) -> str:
     path = Path(file).resolve()
     if not path.is_file():
         return ""
-    root = repository_of(path)
-    return str(path.relative_to(root) if root else path).encode(errors="replace").decode()
+    root = repository_of(path) if checkout is None else checkout
+    name = path.relative_to(root) if root and path.is_relative_to(root) else path
+    return str(name).encode(errors="replace").decode()
 
 
 @dataclass

@@ -107,11 +107,15 @@ def match(
         renumber_namesakes(plan, identity.named_sources(plan, verbatim=is_verbatim), brief_of, is_taken)
         for is_verbatim in (False, True)
     )
+    earlier = [*verbatim.items()]
+    for checkout in _former_checkouts(plan, [source for source, _ in unmatched.values()]):
+        named = identity.named_sources(plan, checkout=checkout)
+        earlier += renumber_namesakes(plan, named, brief_of, is_taken).items()
     wanted = {item for item in sources if item.is_open or (with_done and item.skipped == DONE)}
     task_ids: dict[Item, str] = {}
     current = {source.id for source in sources.values()}
-    # Ids from earlier releases are tried first, unless they are now another item's.
-    earlier_ids = [(item, source) for item, source in verbatim.items() if source.id not in current]
+    # Earlier ids are tried first, unless they are now another item's.
+    earlier_ids = [(item, source) for item, source in earlier if source.id not in current]
     for item, source in (*earlier_ids, *sources.items()):
         if item not in task_ids and source.id in unmatched:
             task_ids[item] = unmatched.pop(source.id)[1]
@@ -126,6 +130,17 @@ def match(
         task_ids |= _moved(plan, missing, spare, stored)
     task_ids |= _legacy(plan, [item for item in sources if item.is_open and item not in task_ids], stored)
     return task_ids | _replacements(plan, task_ids, stored), sources
+
+
+def _former_checkouts(plan: Plan, stored: Sequence[identity.Source]) -> list[str]:
+    """Return the other repositories that a plan may have been in, with "" for none.
+
+    Creating or removing a repository around a plan changes the names of its files, and so its items' ids.
+    """
+    checkouts = {source.checkout for source in stored if source.checkout}
+    if plan.checkout or any(Path(source.file).is_absolute() for source in stored):
+        checkouts.add("")
+    return sorted(checkouts - {plan.checkout or None})
 
 
 def _replacements(plan: Plan, task_ids: dict[Item, str], stored: StoredTasks) -> dict[Item, str]:

@@ -26,7 +26,7 @@ def root_of(directory: Path) -> Path | None:
     for path in candidates:
         if (path / CONTROL_DIRECTORY / ".gitignore").exists():
             return path
-    if not any((path / ".git").exists() for path in candidates):
+    if not any(map(git_layout.is_checkout, candidates)):
         return None
     if (layout := git_layout.layout_of(directory)) and not (layout.git_dir / STATE).exists():
         return None

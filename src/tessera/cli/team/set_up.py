@@ -28,7 +28,7 @@ from tessera.cli.mcp import registration
 from tessera.cli.team import summary, verifying
 from tessera.cli.workers import plan_prompt
 from tessera.core.errors import Forbidden, InvalidRequest
-from tessera.core.locations import repository_store
+from tessera.core.locations import git_layout, repository_store
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.library import Tessera
 from tessera.repository import config
@@ -229,9 +229,7 @@ def _root(records: Records, earlier: Consent | None) -> Path:
     """Return the checkout whose `swarm.toml` applies. A linked worktree comes last, as it may be deleted."""
     repository = records.repository
     known = [Path(earlier.root)] if earlier and records.belongs(Path(earlier.root)) else []
-    checkouts = [
-        directory for directory in (*known, repository.main, repository.root) if (directory / ".git").exists()
-    ]
+    checkouts = list(filter(git_layout.is_checkout, (*known, repository.main, repository.root)))
     return next((directory for directory in checkouts if (directory / config.FILE).exists()), checkouts[0])
 
 

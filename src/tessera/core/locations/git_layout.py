@@ -33,6 +33,12 @@ class Layout(NamedTuple):
         return self.git_dir != self.common_dir
 
 
+def is_checkout(directory: Path) -> bool:
+    """Return True for the top of a working tree. Like git, ignore a `.git` directory that has no `HEAD`."""
+    marker = directory / ".git"
+    return os.path.isfile(marker) or os.path.lexists(marker / "HEAD")
+
+
 def layout_of(directory: Path) -> Layout | None:
     """Return the layout of the innermost checkout that contains `directory`.
 
@@ -41,8 +47,7 @@ def layout_of(directory: Path) -> Layout | None:
     """
     directory = _resolved(directory)
     for root in (directory, *directory.parents):
-        marker = root / ".git"
-        if os.path.isfile(marker) or os.path.lexists(marker / "HEAD"):
+        if is_checkout(root):
             try:
                 return _read_layout(root)
             except (OSError, ValueError):

@@ -131,7 +131,7 @@ def find_team_store(path: str) -> str:
     """
     here = directory = os.getcwd()
     while not os.path.exists(path) and directory != os.path.dirname(directory):
-        if all(os.path.exists(os.path.join(directory, name)) for name in (_TEAM_FILE, ".git")):
+        if os.path.exists(os.path.join(directory, _TEAM_FILE)) and git_layout.is_checkout(Path(directory)):
             in_root = os.path.join(directory, path)
             in_git_dir = os.path.join(directory, ".git", STATE, path)
             if not os.path.lexists(in_root) and os.path.exists(in_git_dir):

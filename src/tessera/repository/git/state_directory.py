@@ -18,7 +18,7 @@ from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
-from tessera.core.locations.git_layout import OWNER_FILE, REPOSITORIES, VISIBLE_HOME
+from tessera.core.locations.git_layout import OWNER_FILE, REPOSITORIES, VISIBLE_HOME, is_checkout
 from tessera.core.runtime import Runtime
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
@@ -62,7 +62,7 @@ def worktrees_home() -> Path:
             and stat.S_ISDIR(status.st_mode)
             and not status.st_mode & stat.S_IWOTH
         )
-        is_project = (parent / ".git").exists() and parent != Path.home().resolve()
+        is_project = is_checkout(parent) and parent != Path.home().resolve()
         may_leave = parent != state and not (state / KEEPS_WORKTREES).exists()
         if may_leave and is_own and (not is_new or (os.access(parent, os.W_OK) and not is_project)):
             return home

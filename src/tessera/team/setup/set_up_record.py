@@ -14,6 +14,7 @@ from typing import Final
 import msgspec
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.locations.git_layout import is_checkout
 from tessera.core.locations.repository_store import SET_UP, Repository, repository_of
 from tessera.core.system.disk_writes import write_atomically
 
@@ -85,7 +86,7 @@ def checkouts(repository: Repository) -> list[Path]:
     for link in sorted((repository.state.parent / "worktrees").glob("*/gitdir")):
         with suppress(OSError):
             paths.append((link.parent / os.fsdecode(link.read_bytes()).rstrip("\n")).resolve().parent)
-    return [path for path in dict.fromkeys(paths) if (path / ".git").exists()]
+    return list(filter(is_checkout, dict.fromkeys(paths)))
 
 
 def missing_tools(directory: Path, recipient: str | None) -> str:
