@@ -46,6 +46,13 @@ def test_cancel_stops_the_landing_and_retry_resumes_it(any_cli: Cli, store: Tess
     assert store.task(f"land:{task_id}", follow=True).state == "ready"
 
 
+def test_logs_shows_the_state_of_the_change(cli: Cli, store: Tessera, task_id: str) -> None:
+    assert cli("logs", task_id).stdout.startswith("Job (checking, queue tasks)")
+    lease = store.claim("tasks.landing", "w")
+    store.submit(lease.task_id, lease.fencing_token, None, "last", ok=False, error="no", retry=False)
+    assert cli("logs", task_id).stdout.startswith("Job (failed, queue tasks)")
+
+
 def test_a_rejected_task_is_redone_by_rewording_it(cli: Cli, store: Tessera, task_id: str) -> None:
     finish(store, "tasks.landing", {"branch": "b", "why": "Ann rejected it.", "landed": None})
     for name in (task_id, f"land:{task_id}"):

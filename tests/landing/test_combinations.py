@@ -274,10 +274,11 @@ def test_files_that_setup_generated_are_not_reported_as_the_agents(project: Proj
 
 def test_retrying_a_landing_that_was_sent_back_too_often_reaches_an_agent(project, workers, monkeypatch):
     monkeypatch.setattr("tessera.landing.merging.pipeline.SENT_BACK_MAX", 0)
-    project.store.define_queue("fixes.landing", max_attempts=1)
+    project.store.define_queue("fixes.landing", backoff_base_seconds=0)
     workers.task("a", "touch a.txt broken", "rm broken")
     workers.drain(check="test ! -e broken")
-    assert project.store.task("land:a").state == "dead"
+    landing = project.store.task("land:a")
+    assert (landing.state, landing.failures) == ("dead", 1)
 
     project.store.requeue("land:a")
     workers.drain(check="test ! -e broken")

@@ -21,6 +21,7 @@ from msgspec import Struct, structs
 from tessera import models
 from tessera.changes import lookups
 from tessera.changes.lookups import REQUEUES_MAX
+from tessera.changes.state import state_of
 from tessera.cli.common import answer_text, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.cli.handover import progress_text
@@ -234,16 +235,18 @@ class Recorded(Struct, frozen=True):
     omitted_bytes: int
 
 
-class Timeline(TaskHistory, frozen=True):
+class Timeline(TaskHistory, frozen=True, omit_defaults=True):
     """A task's history, plus the history of its follow-up tasks and the transcripts.
 
     Attributes:
         related: The history entries of follow-up tasks, which merge the task's branch or address a review.
         transcript: The transcript entries of the task and its follow-up tasks.
+        change_state: The state of the work as a whole, if the task is done and has follow-up tasks.
     """
 
     related: list[Entry]
     transcript: list[Recorded]
+    change_state: str | None = None
 
     def in_order(self) -> list[Entry | Recorded]:
         """Return all entries, oldest first."""
@@ -302,7 +305,14 @@ class TimelineReader:
         replaced = {task.requeued_from for _, task in chain}
         dead = (task.task_id for _, task in chain if task.state == "dead" and task.task_id not in replaced)
         self.dead = next(dead, None)
-        return Timeline(**structs.asdict(history), related=related, transcript=transcript)
+        is_change = history.state == "done" and "landing" in roles.values()
+        state = self._change_state(chain[0].task.task_id) if is_change else None
+        return Timeline(**structs.asdict(history), related=related, transcript=transcript, change_state=state)
+
+    def _change_state(self, first_id: str) -> str:
+        chain = lookups.chain_of(self._store, first_id)
+        state = state_of(chain, lookups.facts_of(self._store, chain))
+        return str(state.shown_status if chain.has_ended else state.stage)
 
     def _with_steps(self, history: TaskHistory, task_ids: list[str]) -> TaskHistory:
         """Return `history` plus entries for the new steps of the tasks in `task_ids`.
@@ -432,10 +442,10 @@ def _timeline(timeline: Timeline) -> Renderable:
     return Group(_heading(timeline), *Printer(timeline.queue).texts(timeline.in_order()))
 
 
-def _heading(history: TaskHistory) -> Renderable:
+def _heading(history: Timeline) -> Renderable:
     """Show a task's title, state and queue."""
     retried = "retried, now " if any(entry.task_id != history.task_id for entry in history.entries) else ""
-    state = shown_state(history.state, history.wait_reason)
+    state = history.change_state or shown_state(history.state, history.wait_reason)
     title = visible(f"{history.title or history.task_id} ({retried}{state}, queue {history.queue})")
     return Text(text_layout.flowed(title), "bold")
 

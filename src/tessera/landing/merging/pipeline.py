@@ -196,7 +196,8 @@ class Pipeline:
         except (GitError, Failed) as error:
             blockers.resolve(context)  # whatever blocked the landing before, it has now got further
             message = f"git: {error}" if isinstance(error, GitError) else str(error)
-            raise Failed(transcript.current().redact(message)) from None  # the cause is not redacted
+            retry = isinstance(error, GitError) or error.retry
+            raise Failed(transcript.current().redact(message), retry=retry) from None  # the cause has secrets
 
     def _accept(self, candidate: Candidate) -> Outcome:
         """Get a task that changed nothing accepted, and then tick its checkbox in its Markdown plan."""
@@ -266,7 +267,8 @@ class Pipeline:
             if len(why) > LINE_CHARS_MAX:  # displays keep only the start and the end
                 why = "\n".join([failure_line(why), *why.splitlines()[1:]])
             raise Failed(
-                f"the work was sent back to an agent {len(causes)} times and still cannot land: {why}"
+                f"the work was sent back to an agent {len(causes)} times and still cannot land: {why}",
+                retry=False,
             )
         earlier = returned_in(candidate.task.brief)
         failed = (needs.commit or work.commit,) if needs.has_failed else ()
