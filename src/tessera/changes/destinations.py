@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, json
 
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.changes.names import helper_queues, with_landings
+from tessera.core.limits import SECOND_US, WORKER_GONE_SECONDS
 from tessera.core.names import EFFECT_RANK
 from tessera.core.runtime import Runtime
 from tessera.core.text_tasks import DEFAULT_KIND
@@ -48,6 +49,21 @@ def destinations(tx: Transaction, runtime: Runtime, caller: Caller, request: Non
             kinds[name] = kind
     has_unused_name = caller.queues is None or not caller.queues <= names
     return Destinations(kinds, caller.admin and has_unused_name and _has_kind(caller, DEFAULT_KIND))
+
+
+def handled_kinds(tx: Transaction, runtime: Runtime, caller: Caller, names: set[str]) -> dict[str, list[str]]:
+    """Return, for each of the named queues, the only kinds that its running workers take.
+
+    A queue is left out if it has no running worker, or one that takes every kind.
+    """
+    after = tx.now - WORKER_GONE_SECONDS * SECOND_US
+    handled = {}
+    for queue in tx.all("all_queues"):
+        if queue.name in names and grants.sees_queue(caller, queue.name):
+            announced = [row.value for row in tx.all("kinds_of_workers", queue=queue.queue, after=after)]
+            if announced and all(announced):
+                handled[queue.name] = sorted({kind for kinds in announced for kind in json.decode(kinds)})
+    return handled
 
 
 def _has_kind(caller: Caller, kind: str) -> bool:

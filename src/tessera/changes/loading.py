@@ -27,6 +27,7 @@ from tessera.changes.names import (
     original_id,
     with_landings,
 )
+from tessera.changes.reviews.verdicts import APPROVE
 from tessera.changes.state import FINAL_STAGES, Facts, Need, Stage, State, state_of
 from tessera.core.canonical_json import json_text
 from tessera.core.documents import lenient
@@ -320,7 +321,7 @@ class Positions:
         if state.need is Need.ANSWER:
             return Position(state, row.updated_at, row.park_reason or "")
         if chain.landing:
-            return Position(state, row.created_at, _landing_note(chain.landing, facts.checkpoint, line))
+            return Position(state, row.created_at, self._landing_note(chain.landing, facts.checkpoint, line))
         if state.stage is Stage.BLOCKED and row.wait_reason == CHILDREN:
             note = f"Waits for {row.pending_children:,} of {row.children:,} subtasks"
             return Position(state, row.updated_at, note)
@@ -358,6 +359,22 @@ class Positions:
                 return Position(state, since, ask=ask, waits_for=(failed,))
             return Position(state, since, "Needs a task that has failed", ask=ask)
         return Position(state, since, text, ask=ask)
+
+    def _landing_note(self, landing: CardTask, saved: stored.Checkpoint, progress_line: str) -> str:
+        if saved.lands_after and landing.state == "ready":
+            return f'lands after "{saved.lands_after}", which changes the same files'
+        if progress_line:
+            return progress_line
+        if saved.is_in_review:
+            return "waiting for a reviewer agent"
+        if saved.pull_request and saved.pull_request.waiting_for:
+            return stored.waiting_text(saved.pull_request.waiting_for, saved.pull_request.detail)
+        if saved.review and saved.review.was_asked:
+            answers = self._tx.all("inputs_of", serial=landing.row.serial)
+            answer = lenient.decode(answers[-1].input, dict) if answers else None
+            is_approved = saved.review.approvers or (answer or {}).get("decision") == APPROVE
+            return "approved, and being checked and landed" if is_approved else "acting on your review"
+        return "waiting to land"
 
     def _awaited(self, serial: int, seen: set[int]) -> Iterator[Chain[CardTask]]:
         """Yield the unfinished tasks that the task `serial` depends on.
@@ -402,16 +419,3 @@ def _ending_note(chain: Chain[CardTask], facts: Facts) -> str:
     if chain.last.state == "cancelled":
         return chain.last.row.cancel_reason or ""
     return WITHDRAWN if facts.is_withdrawn else chain.reason
-
-
-def _landing_note(landing: CardTask, saved: stored.Checkpoint, progress_line: str) -> str:
-    if saved.lands_after and landing.state == "ready":
-        return f'lands after "{saved.lands_after}", which changes the same files'
-    if progress_line:
-        return progress_line
-    if saved.is_in_review:
-        has_verdict = saved.review and saved.review.was_asked
-        return "the verdict is in" if has_verdict else "waiting for a reviewer agent"
-    if saved.pull_request and saved.pull_request.waiting_for:
-        return stored.waiting_text(saved.pull_request.waiting_for, saved.pull_request.detail)
-    return "waiting to land"

@@ -193,10 +193,10 @@ class Checkpoint(Struct, frozen=True):
 
     @property
     def is_in_review(self) -> bool:
-        """True if the landing waits for a reviewer, or has yet to act on a verdict."""
+        """True if the landing waits for a reviewer agent, or has yet to act on its verdict."""
         if self.review is None:
             return self.awaits_reviewer
-        return not (self.review.approvers or self.review.awaits_check)
+        return not (self.review.approvers or self.review.awaits_check or self.review.was_asked)
 
     @property
     def pull_request_waits_for(self) -> Awaited | None:

@@ -26,6 +26,7 @@ def test_a_review_needs_no_script_and_no_mouse(
     page.set_viewport_size({"width": 390, "height": 800})
     sizes = "cells => cells.map(cell => getComputedStyle(cell).fontSize)"
     assert len(set(page.locator(".diff .context :is(td, button)").evaluate_all(sizes))) == 1
+    assert page.locator(".diff .context td:last-child").first.evaluate("cell => cell.offsetWidth") > 310
 
     page = open_page("/admin/tasks/fix-parser", java_script_enabled=False)
     sign_in(page, service.admin)

@@ -12,6 +12,7 @@ import tessera
 from tessera.core import text_tasks
 from tessera.monitoring.triage.agent_list import PROGRAMS
 from tests.server.pages.every_page import signed_in
+from tests.server.pages.ui_client import Page
 
 ADD = "/admin/add-task"
 
@@ -62,6 +63,57 @@ def test_an_error_keeps_the_words(service, queue, ui_client, fields, status):
     page = ui_client(service.key()).send(ADD, ADD, status, text="<Hello>", **fields).text
     assert "&lt;Hello&gt;</textarea>" in page
     assert 'role="alert"' in page
+
+
+def marked_field(response):
+    (alert,) = (tag for tag in Page(response.text).named("p") if tag.get("id") == "refusal")
+    return alert["data-field"]
+
+
+def test_a_new_queue_needs_a_valid_name_and_no_other_queue(service, queue, ui_client):
+    ui = ui_client(service.admin)
+    for fields in ({"new_queue": "My Reports"}, {"new_queue": "reports", "queue": queue}):
+        assert marked_field(ui.send(ADD, ADD, 400, text="Hello", **fields)) == "new_queue"
+
+
+def test_a_function_is_started_only_if_a_running_worker_has_it(service, queue, ui_client):
+    with tessera.open(service.store) as store:
+        store.announce_worker("app", [queue], 1, kinds=["refund", "ship"])
+    ui = ui_client(service.key(queues=[queue]))
+    assert {"refund", "ship"} <= {option["value"] for option in ui.get(ADD).named("option")}
+    assert "ship" not in ui_client(service.key(queues=[service.queue(f"{queue}-2")])).http.get(ADD).text
+    for kind in ("", "refnud"):
+        refused = ui.send(ADD, ADD, 400, queue=queue, kind=kind, text='{"order": 78}')
+        assert (marked_field(refused), "one of: refund, ship" in refused.text) == ("kind", True)
+    for text in ("order 78", "[78]"):
+        assert marked_field(ui.send(ADD, ADD, 400, queue=queue, kind="refund", text=text)) == "text"
+
+    ui.send(ADD, ADD, queue=queue, kind="refund", text='{"order": 78}')
+    (task,) = tasks_in(service, queue)
+    assert (task.kind, task.brief, bool(task.labels)) == ("refund", {"order": 78}, False)
+
+
+def test_a_queued_task_suggests_a_worker_only_if_that_would_help(service, queue, ui_client):
+    ui = ui_client(service.admin)
+    path = ui.send(ADD, ADD, queue=queue, text="Hello").headers["location"]
+    assert "tessera work" in ui.get(path).text
+    with tessera.open(service.store) as store:
+        later = store.enqueue(queue=queue, kind="task", delay_seconds=7_000, **text_tasks.fields("Later"))
+        delayed = ui.get(f"/admin/tasks/{later}").text
+        store.announce_worker("app", [queue], 1, kinds=["refund"])
+    assert ("in 1 h 56 min" in delayed, "tessera work" in delayed) == (True, False)
+    unhandled = ui.get(path).text
+    assert "no running worker has a function or handler named 'task'" in unhandled
+    assert "tessera work" not in unhandled
+    assert "will appear" not in unhandled
+
+
+def test_a_task_is_cancelled_without_a_reason(service, queue, ui_client):
+    ui = ui_client(service.admin)
+    path = f"/admin/tasks/{service.enqueue(queue)}"
+    assert not any("required" in tag for tag in ui.get(path).named("input") if tag["name"] == "reason")
+    ui.send(path, f"{path}/cancel")
+    assert tasks_in(service, queue)[0].state == "cancelled"
 
 
 def test_a_team_gets_a_coding_task_and_its_helper_queues_get_none(service, queue, ui_client):

@@ -102,17 +102,16 @@ def test_dead_tasks_are_requeued_by_cause(service: RunningService, ui_client: Ui
     assert {task["task_id"] for task in service.get(search).json["tasks"]} == {other, later}
 
 
-def test_bulk_cancel_needs_a_selection_and_a_reason(
+def test_bulk_cancel_needs_a_selection(
     service: RunningService, queue: str, ui_client: UiClientFactory
 ) -> None:
-    """Cancelling requires both a selection and a reason."""
+    """Cancelling requires a selection, but no reason."""
     tasks = [service.enqueue(queue) for _ in range(3)]
     # so that cancelling one task does not unblock the other
     tasks.append(service.enqueue(queue, depends_on=tasks[2:]))
     ui = ui_client(service.admin, "/admin")
     form = ui.get(f"/admin/tasks?queue={queue}").form("/admin/changes")
     ui.post("/admin/changes", {**form, "act": "cancel", "reason": "why"}, status=400)
-    ui.post("/admin/changes", {**form, "act": "cancel", "reason": " ", "task": tasks[:2]}, status=400)
     ui.post("/admin/changes", {**form, "act": "sell", "task": tasks[:2]}, status=400)
     edit = {**ui.get(f"/admin/tasks/{tasks[2]}").form("/admin/changes"), "act": "edit"}
     ui.post("/admin/changes", edit, status=400)  # the edit changes no field
@@ -127,10 +126,10 @@ def test_bulk_cancel_needs_a_selection_and_a_reason(
     assert "2 tasks cancelled." in ui.get(location).text
     left = ui.get(f"/admin/tasks?queue={queue}").text
     assert "Cancel all 2" in left  # two of the four tasks have finished
-    ui.post("/admin/changes", {**form, "act": "cancel-all", "reason": "all of it"})
+    ui.post("/admin/changes", {**form, "act": "cancel-all", "reason": " "})
 
     states = [service.get(f"/v1/tasks/{task}").json["cancel_reason"] for task in tasks]
-    assert states == ["not needed", "not needed", "all of it", "all of it"]
+    assert states == ["not needed", "not needed", *["Cancelled in the web UI"] * 2]
 
 
 def test_the_workers_and_costs_pages(service: RunningService, queue: str, ui_client: UiClientFactory) -> None:

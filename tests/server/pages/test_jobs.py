@@ -173,6 +173,25 @@ def test_a_change_and_an_attempt_are_approved_on_the_page(site: Site) -> None:
         assert store.question(asked.question_id).answer["decision"] == "approve"
 
 
+@pytest.mark.parametrize(
+    ("decision", "note"), [("approve", "being checked and landed"), ("reject", "acting on your review")]
+)
+def test_a_change_that_the_user_has_reviewed_is_not_in_agent_review(
+    site: Site, decision: str, note: str
+) -> None:
+    assert "View diff, request changes or reject" in site.text(site.page("review"))
+    (asked,) = site.team.store.questions(f"land:{site.ids['review']}").questions
+    site.ui.send(site.page("review"), f"/work/reviews/{asked.question_id}", decision=decision)
+
+    text = site.text(site.page("review"))
+    assert note in text
+    assert "agent review" not in text.lower()
+
+
+def test_the_overviews_chart_says_that_it_counts_landings(site: Site) -> None:
+    assert "Done, with landings and rework" in site.text("/admin")
+
+
 def test_a_landed_change_stays_landed_if_its_redo_is_cancelled(site: Site) -> None:
     steering.redo(site.team.store, site.ids["finished"], "Make it darker.", "operator")
     site.act("finished", "cancel")

@@ -102,6 +102,22 @@ def test_model_becomes_a_form_in_its_own_order(
     }
 
 
+@pytest.mark.parametrize(
+    ("limits", "hint"),
+    [
+        ({"exclusiveMinimum": 0, "maximum": 80}, "Euros to refund. More than 0 and at most 80."),
+        ({"minimum": 0, "maximum": 80}, "Euros to refund. From 0 to 80."),
+        ({"exclusiveMaximum": 80, "description": "How much?"}, "How much? Less than 80."),
+    ],
+)
+def test_a_hint_has_sentences_and_both_bounds(
+    service: RunningService, queue: str, ui_client: Callable[..., UiClient], limits: dict[str, Any], hint: str
+) -> None:
+    amount = {"type": "number", "description": "Euros to refund", **limits}
+    task_id = parked(service, queue, input_schema={"type": "object", "properties": {"amount": amount}})
+    assert hint in ui_client(service.admin).get(f"/work/tasks/{task_id}").text
+
+
 def test_list_answers_only_the_whole_question_that_it_shows(
     service: RunningService, queue: str, ui_client: Callable[..., UiClient]
 ) -> None:

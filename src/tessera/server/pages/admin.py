@@ -54,7 +54,7 @@ class Admin(RetryHandlers):
 
     async def cancel(self, request: PageRequest) -> Response:
         """Cancel a task and its unfinished descendants."""
-        params = Cancel(task_id=request.task_id(), reason=request.required_text("reason"))
+        params = Cancel(task_id=request.task_id(), reason=request.cancel_reason())
         await self._actions.write(request, "cancel", params)
         page = path_of("admin", "tasks", params.task_id)
         return done(request, page, "Cancelled the task and its unfinished subtasks.")

@@ -124,6 +124,10 @@ class PageRequest:
             return text
         raise InvalidRequest(f"{name}: must not be blank")
 
+    def cancel_reason(self) -> str:
+        """Return the form's optional reason for cancelling, or a default."""
+        return self.form_text("reason") or "Cancelled in the web UI"
+
     def is_untouched(self, name: str) -> bool:
         """Return True if a text field has the value with which its form was shown."""
         return forms.fingerprint(name, self.form_value(name)) in self.form_origin.get(forms.SHOWN, [""])[0]

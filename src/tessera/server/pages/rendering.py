@@ -125,12 +125,11 @@ def path_of(*parts: str, **fields: str | None) -> str:
 
 
 def ago(stamp: str, now: str) -> str:
-    """Format a time relative to `now`, using a single unit, such as `5 min ago` or `in 2 h`."""
+    """Format a time relative to `now`, such as `5 min ago` or `in 1 h 56 min`."""
     seconds = seconds_between(instant_us(now), instant_us(stamp))
     if abs(seconds) < _JUST_NOW_SECONDS:
         return "just now"
-    span = _one_unit(abs(seconds))
-    return f"{span} ago" if seconds > 0 else f"in {span}"
+    return f"{_one_unit(seconds)} ago" if seconds > 0 else f"in {duration(-seconds)}"
 
 
 def lasted(begin: str, end: str) -> str:

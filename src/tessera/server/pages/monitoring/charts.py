@@ -165,13 +165,17 @@ def charts(found: Statistics, period: Period, view: Mapping[str, str], palette: 
     return [chart(name, found, failures if name == "failures" else rows, split) for name in names]
 
 
-def overview_charts(found: Statistics, period: Period) -> list[Chart]:
-    """Return charts of done tasks and of failed attempts. Each has its own scale."""
+def overview_charts(found: Statistics, period: Period, *, has_team: bool) -> list[Chart]:
+    """Return charts of done tasks and of failed attempts. Each has its own scale.
+
+    The statistics count each of a team's helper tasks, whereas the overview's totals count a change once.
+    """
+    done = "Done, with landings and rework" if has_team else "Done"
     rows = buckets(found, period, partial(_interval_link, period, {}, None))
     caption = f"per {bucket_name(period.bucket)}, {period.label}"
     return [
         replace(chart(name, found, rows), title=title, caption=caption)
-        for name, title in (("throughput", "Done"), ("failures", "Failed attempts"))
+        for name, title in (("throughput", done), ("failures", "Failed attempts"))
     ]
 
 

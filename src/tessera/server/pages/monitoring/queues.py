@@ -91,7 +91,7 @@ class Overview(Handlers):
             team=board,
             jobs=await self._actions.read(request, JOBS, FIRST_JOBS),
             statistics=statistics,
-            charts=overview_charts(statistics, period),
+            charts=overview_charts(statistics, period, has_team=bool(attention.teams)),
             today=stamp(period.now)[:10],
             spent_today=sum(statistics.total.cost_usd[-hours_today:]),
             unpriced_today=sum(statistics.total.unpriced[-hours_today:]),

@@ -24,6 +24,12 @@ _COMBINED: Final = frozenset(
     {"allOf", "anyOf", "oneOf", "not", "if", "then", "else", "patternProperties", "dependentSchemas",
      "dependentRequired", "dependencies", "propertyNames", "minProperties", "prefixItems", "contains"}
 )  # fmt: skip
+_LIMIT_WORDS: Final = {
+    "minimum": "at least",
+    "exclusiveMinimum": "more than",
+    "maximum": "at most",
+    "exclusiveMaximum": "less than",
+}
 
 
 class Field(Struct, frozen=True):
@@ -80,6 +86,15 @@ class Field(Struct, frozen=True):
     def high(self) -> str:
         """The input's HTML `max` attribute, or "" if the schema sets no maximum."""
         return _bound(self.schema.get("maximum"))
+
+    @property
+    def bounds(self) -> str:
+        """A sentence with the schema's limits for a number, or "" if it has none."""
+        if self.low and self.high:
+            return f"From {self.low} to {self.high}."
+        limits = ((words, _bound(self.schema.get(keyword))) for keyword, words in _LIMIT_WORDS.items())
+        phrase = " and ".join(f"{words} {limit}" for words, limit in limits if limit)
+        return phrase and f"{phrase.capitalize()}."
 
     @property
     def longest(self) -> str:

@@ -1,24 +1,33 @@
 """The form that adds a task from plain text, at `/admin/add-task` or on the team's board.
 
 On a team's queue, the text becomes a coding task. Elsewhere, or if the form names a *recipient* (an agent, a
-program or a worker that must take the task), it becomes an ordinary text task.
+program or a worker that must take the task), it becomes an ordinary text task. If the form names a
+function, that is the task's kind, and the text is its JSON input.
 """
 
 from __future__ import annotations
 
 import hashlib
+from typing import Any, Final
+
+import msgspec
 
 from tessera import models
-from tessera.changes.destinations import CODING_KIND, Destinations
+from tessera.access.guard import Guarded
+from tessera.changes.destinations import CODING_KIND, Destinations, handled_kinds
 from tessera.core import text_tasks
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.core.task_addresses import is_reserved
+from tessera.monitoring.queue_advice import describe_unknown
 from tessera.monitoring.triage.agent_list import PROGRAMS, AgentList
+from tessera.queue.models import QueueRef
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.page_request import PageRequest, check_query, redirect
 from tessera.server.pages.rendering import path_of
+
+_HANDLED_KINDS: Final = Guarded(handled_kinds, None)
 
 
 class AddTask(Handlers):
@@ -28,18 +37,21 @@ class AddTask(Handlers):
         """Show the empty form."""
         check_query(request.fields, "queue")
         await self._destinations(request)
+        agents = (await self._attention.summary(request)).agents
+        served = {queue for worker in agents.workers for queue in worker.queues}
         return await self._attention.page(
             request,
             "add_task.html",
             seen=self._actions.runtime.now_us(),
             queue=request.fields.get("queue"),
-            recipients=_recipients((await self._attention.summary(request)).agents),
+            recipients=_recipients(agents),
+            functions=await self._actions.read(request, _HANDLED_KINDS, served),
         )
 
     async def add(self, request: PageRequest) -> Response:
         """Add the task and show it."""
         allowed = await self._destinations(request)
-        new_queue = request.form_value("new_queue").strip()
+        new_queue = _new_queue(request)
         queue = new_queue or request.form_value("queue")
         recipient = await self._recipient(request)
         # The team's workers take no task that has another recipient, so that becomes a text task.
@@ -50,12 +62,22 @@ class AddTask(Handlers):
             if not (new_queue and allowed.may_create) or queue in existing:
                 raise Forbidden(f"you cannot add a task to the queue {queue}: choose another queue")
             await self._actions.write(request, "define_queue", models.DefineQueue(name=queue))
+        elif not recipient and task.kind != CODING_KIND:
+            await self._check_handled(request, task.kind, queue)
         added: models.Enqueued = await self._actions.write(request, "enqueue", task)
         self._attention.invalidate(request)
         if task.kind == CODING_KIND:
             board_filter = queue if request.form_value("only") else None
             return redirect(path_of("admin", "team", queue=board_filter, added=added.task_id))
         return redirect(path_of("admin", "tasks", added.task_id, did="added"))
+
+    async def _check_handled(self, request: PageRequest, kind: str, queue: str) -> None:
+        """Refuse a task that the queue's running workers would leave unclaimed."""
+        handled = (await self._actions.read(request, _HANDLED_KINDS, {queue})).get(queue)
+        if handled and kind not in handled:
+            is_named = request.form_text("kind")
+            problem = describe_unknown([kind]) if is_named else "no running worker takes tasks in words"
+            raise InvalidRequest(f"kind: in {queue}, {problem}. Enter one of: {', '.join(handled)}")
 
     async def _destinations(self, request: PageRequest) -> Destinations:
         allowed = (await self._attention.summary(request, refresh=True)).destinations
@@ -87,15 +109,42 @@ def _recipients(agents: AgentList) -> dict[str, list[str]]:
     }
 
 
+def _new_queue(request: PageRequest) -> str:
+    """Return the name of the queue to create, or "" if the form has none."""
+    name = request.form_text("new_queue")
+    if not name:
+        return ""
+    try:
+        models.convert({"name": name}, QueueRef)
+    except InvalidRequest as error:
+        raise InvalidRequest(f"new_queue: {error.detail.removeprefix('name: ')}") from None
+    if chosen := request.form_value("queue"):
+        raise InvalidRequest(f"new_queue: the queue {chosen} is selected too. Clear one of the two")
+    return name
+
+
+def _arguments(text: str) -> dict[str, Any]:
+    try:
+        return msgspec.json.decode(text, type=dict[str, Any])
+    except (msgspec.MsgspecError, RecursionError):
+        example = '{"order": 78}, or {} for none'
+        raise InvalidRequest(f"text: enter the function's arguments as JSON, such as {example}") from None
+
+
 def _task(request: PageRequest, queue: str, kind: str, recipient: str | None) -> models.TaskSpec:
     """Build the form's task. Its id is derived from the form, so submitting a form twice adds one task."""
     if not queue:
         raise InvalidRequest("choose a queue for the task")
     words = request.form_text("text")
-    fields = text_tasks.fields(words)
-    if kind == CODING_KIND:
-        del fields["labels"]  # a team's runners read JSON
-    submitted = strict_json([request.form_value("form"), request.form_value("seen"), queue, words, recipient])
+    if function := request.form_text("kind"):
+        kind = function
+        fields = {"brief": _arguments(words)}
+    else:
+        fields = text_tasks.fields(words)
+        if kind == CODING_KIND:
+            del fields["labels"]  # a team's runners read JSON
+    shown = [request.form_value("form"), request.form_value("seen")]
+    submitted = strict_json([*shown, queue, kind, words, recipient])
     task_id = f"web-{hashlib.sha256(submitted).hexdigest()[:12]}"
     body = strict_json({"queue": queue, "kind": kind, "task_id": task_id, "recipient": recipient, **fields})
     return models.decode(body, models.TaskSpec)

@@ -26,8 +26,9 @@ from tessera.core.names import DEFAULT_MAILBOX, ERROR_CAUSE, LANDING_KIND, LITE,
 from tessera.core.redaction import MARK
 from tessera.core.secret_names import holds_secret
 from tessera.core.states import step_interruption
-from tessera.core.task_addresses import sender_of
+from tessera.core.task_addresses import addresses_of, sender_of
 from tessera.data.recall.rows import NamedFileRow
+from tessera.monitoring import queue_advice
 from tessera.monitoring.triage.ui_queries import About, about
 from tessera.monitoring.workflows.details import AskDetails, AskHistory, History, history
 from tessera.monitoring.workflows.folding import group
@@ -38,7 +39,7 @@ from tessera.server.http.responses import Response
 from tessera.server.pages import diff_views
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.monitoring.attention import LABELS
-from tessera.server.pages.page_request import PageRequest, check_query, query_number
+from tessera.server.pages.page_request import PageRequest, check_query, query_number, with_store
 from tessera.server.pages.questions import reviews
 from tessera.server.pages.rendering import path_of
 from tessera.server.pages.stored_data import FILES_NAMED
@@ -110,6 +111,7 @@ class TaskPage(Handlers):
             diff_view=await diff_views.of_work(self._actions, request, work),
             words_field=text_tasks.WORDS if text_tasks.is_text(task.labels) else None,
             sender=sender_of((await read(request, LABELS, [first_id])).get(first_id)),
+            unhandled=await self._why_unhandled(request, task),
             is_whole=bool(request.fields.get("whole")),
             review_path=await reviews.path_for_task(self._actions, request, task),
             files=await self._files(request, task),
@@ -156,6 +158,15 @@ class TaskPage(Handlers):
                 if latest.state == "done":
                     results = (await self._actions.read(request, "results", TaskRef(task_id))).results
         return {"latest": latest, "latest_result": results[-1] if results else None}
+
+    async def _why_unhandled(self, request: PageRequest, task: models.TaskView) -> str:
+        """Return the reason if the running workers of a queued task's queue do not take its kind."""
+        if task.state != "ready" or "to" in addresses_of(task.labels):
+            return ""
+        unknown = await with_store(
+            self._actions, request, lambda store, _: queue_advice.unknown_kinds(store, task.queue)
+        )
+        return queue_advice.describe_unknown([task.kind]) if task.kind in unknown else ""
 
     async def _files(self, request: PageRequest, task: models.TaskView) -> list[NamedFileRow]:
         if "store" not in request.caller.scopes:

@@ -313,10 +313,8 @@ class Tasks(RetryHandlers):
             }
             edits = task_edits.edits(touched, present, self._actions.runtime.now_us())
             progress = await self._changes.edit(request, selection, edits)
-        elif reason := request.form_text("reason"):
-            progress = await self._changes.cancel(request, selection, reason)
         else:
-            raise InvalidRequest("reason: enter a reason for cancelling; it is saved with the tasks")
+            progress = await self._changes.cancel(request, selection, request.cancel_reason())
         if not (progress.running or progress.done) and (why := progress.problem or progress.why):
             raise InvalidRequest(why)
         return progress
