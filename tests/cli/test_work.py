@@ -45,6 +45,21 @@ def test_a_drain_explains_that_its_queue_is_paused(cli, store, enqueue) -> None:
         assert process.wait(120) == 0
 
 
+def test_a_drain_says_once_until_when_it_waits(cli, store, enqueue) -> None:
+    enqueue(task_id="later", delay_seconds=7_200)
+    until = store.task("later").not_before[11:19]
+
+    with cli.process(*WORK, "--drain", "--", "cat") as process:
+        line = process.stderr.readline()
+        assert "later, which is delayed until" in line
+        assert until in line
+        enqueue(task_id="now")
+        assert "now" in process.stderr.readline()
+        store.cancel("later", "unwanted")
+        assert "delayed" not in process.stderr.read()
+        assert process.wait(120) == 0
+
+
 def test_quiet_omits_successful_tasks(cli, enqueue) -> None:
     """`--quiet` omits the line for a successful task."""
     enqueue()

@@ -113,7 +113,7 @@ def named_sources(
 ) -> Iterator[tuple[Item, str, Source]]:
     """Yield each plan item, the hash that it shares with its namesakes, and its `Source`.
 
-    With `checkout`, name the files as if that directory were their repository, or with "" as if they had none.
+    With `checkout`, name the files as if that directory were their repository. "" stands for none.
     """
     names = Names(plan, verbatim=verbatim)
     name_of = cache(_name_of)

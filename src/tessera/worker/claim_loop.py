@@ -644,6 +644,7 @@ class WorkerRun:
             return True
         if await self._unless_stopped(draining.is_all_stuck(counts)):
             return True
+        await self._unless_stopped(draining.report_delay(counts))
         return draining.is_empty(counts)
 
     # Recovering the leases of claims whose responses have not arrived

@@ -15,13 +15,16 @@ from typing import Final
 
 from tessera.client import AsyncTessera
 from tessera.core.errors import TesseraError
+from tessera.core.limits import SECOND_US
 from tessera.core.task_addresses import RECIPIENT
+from tessera.core.timestamps import instant_us, moment
 from tessera.queue.models import Counts, Lease, QueueCounts
 from tessera.storage.port import CommitSummary, IdleWorker, NotifyingLoopWrites
 from tessera.worker.reports import log
 
 PATIENCE_SECONDS: Final = 0.15  # how long the called workers get, before twice as many are called
 ALONE_SECONDS: Final = 60.0  # a worker that hears no other announces itself only this often
+SILENT_DELAY_SECONDS: Final = 5  # a draining worker does not explain a shorter wait
 
 
 class IdleLine:
@@ -188,6 +191,8 @@ class Draining:
         self._addresses = addresses
         self._runs_programs = runs_programs
         self._has_reported_waits = False
+        self._examined: dict[str, QueueCounts] = {}  # the counts at the last search for delayed tasks
+        self._reported_until = ""
 
     def has_leases(self, counts: Counts) -> bool:
         """Return True if a task in the worker's queues is running."""
@@ -201,6 +206,22 @@ class Draining:
             self._has_reported_waits = True
             log.info("draining: %d waiting for an answer or another task (see `tessera status`)", waiting)
         return not (waiting or any(queue.ready for queue in queues))
+
+    async def report_delay(self, counts: Counts) -> None:
+        """Log the delayed task that keeps the worker longest, unless an earlier report still applies."""
+        own = self._own(counts)
+        if own == self._examined or counts.as_of < self._reported_until:
+            return
+        self._examined = own
+        delays = []
+        with suppress(TesseraError):  # claims report such errors
+            for name in (name for name, count in own.items() if count.ready):
+                page = await self._store.tasks(name, "ready")
+                delays += [(task.not_before, task.task_id) for task in page.tasks if task.not_before]
+        until, task_id = max(delays, default=(counts.as_of, ""))
+        if instant_us(until) - instant_us(counts.as_of) > SILENT_DELAY_SECONDS * SECOND_US:
+            self._reported_until = until
+            log.info("draining: waiting for the task %s, which is delayed until %s", task_id, moment(until))
 
     async def is_all_stuck(self, before: Counts) -> bool:
         """Return True if tasks remain, but each needs a failed task or a Python app, and report that."""

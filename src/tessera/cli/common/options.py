@@ -617,7 +617,7 @@ accept_failures = click.option(
     help="Let changes land despite the tests that already fail, if no other test fails.",
 )
 keep_settings = click.option(
-    "--keep-settings", is_flag=True, help="Keep unsafe swarm.toml values that Tessera 0.8 wrote."
+    "--keep-settings", is_flag=True, help="Keep unsafe swarm.toml values that 0.8 wrote."
 )
 kinds = click.option(
     "--kind", "kinds", multiple=True, metavar="KIND", help="Claim only this kind of task. Repeatable."
