@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -55,10 +56,29 @@ def test_it_asks_once_in_about_twelve_lines_and_changes_nothing_before(run, home
         assert text in result.stdout
     for text in ("uncommitted", "your current branch", "after you close the terminal", "~/.claude.json"):
         assert text in result.stdout
+    for text in ("swarm.toml (commit it", "repos.csv (so agents can be woken)"):
+        assert text in result.stdout
     assert len(result.stdout.splitlines()) <= 12
     assert result.stderr.count("[y/N]") == 1
     assert files(home) == before
     assert "--yes" in run("team", code=1).stderr
+
+
+def test_statements_are_published_only_on_request_and_the_consent_says_so(run, home):
+    assert "and not pushed\n" in run("team", input="y\n").stdout
+    settings = Path("swarm.toml")
+    assert "provenance" not in tomllib.loads(settings.read_text())
+
+    run("down", "--undo")
+    settings.write_text(SETTINGS.replace("[landing]", '[provenance]\n[landing]\npush = "origin"'))
+    consent = run("team", input="n\n", code=1).stdout
+    assert "`tessera up` pushes to origin, also their signed statements" in consent
+
+
+def test_without_agent_programs_it_suggests_a_script(run, home):
+    for name in ("claude", "opencode"):
+        (home / "bin" / name).unlink()
+    assert "tessera init --command" in run("team", "--yes", code=1).stderr
 
 
 def test_the_tutorial_shows_what_it_prints(run, home):

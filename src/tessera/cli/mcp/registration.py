@@ -125,7 +125,10 @@ def choose_leads(repository: Repository, programs: list[str], *, is_set_up: bool
         raise InvalidRequest(f"{missing[0]!r} is not installed, or not in the PATH")
     installed = installed_programs()
     if not installed:
-        raise InvalidRequest(f"no program that can lead was found: install one of {', '.join(TESTED)}")
+        raise InvalidRequest(
+            f"no program that can lead was found: install one of {', '.join(TESTED)}."
+            " To use your own script as an agent, without a lead, run `tessera init --command COMMAND`"
+        )
     return [name for name in programs if name in TESTED] or installed
 
 

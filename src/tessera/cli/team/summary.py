@@ -34,6 +34,7 @@ from tessera.team.agents.daily_budget import daily_limits, is_subscription
 from tessera.team.agents.launching.logins import login_of, withheld
 from tessera.team.agents.task_costs import spent_on
 from tessera.team.started.records import Records
+from tessera.wake import gita
 
 Rows = dict[str, str]
 FILES_NAMED_MAX: Final = 3  # of one ignored directory
@@ -74,7 +75,7 @@ def consequences(team_config: TeamConfig, files: list[Path], changed: list[str])
     return {
         "privacy": "the providers of these programs see your files, including uncommitted ones",
         "changes": _changes(team_config),
-        "edits": ", ".join(map(_short, files)),
+        "edits": ", ".join(map(_edited, files)),
         "changed": ", ".join(changed) and f"{', '.join(changed)} in {FILE}, since you last agreed",
     }
 
@@ -102,9 +103,17 @@ def state(records: Records, store: Tessera) -> Rows:
 
 
 def _changes(team_config: TeamConfig) -> str:
-    if team_config.landing.branch_per_change:
-        return "are each committed to a new branch, and not pushed"
-    return f"are committed to {team_config.landing.into or 'your current branch'}, and not pushed"
+    landing = team_config.landing
+    statements = ", also their signed statements" if team_config.provenance.publish else ""
+    later = f"; `tessera up` pushes to {landing.push}{statements}" if landing.push else ""
+    if landing.branch_per_change:
+        return f"are each committed to a new branch, and not pushed{later}"
+    return f"are committed to {landing.into or 'your current branch'}, and not pushed{later}"
+
+
+def _edited(path: Path) -> str:
+    purposes = {FILE: " (commit it to share it)", gita.registry_path().name: " (so agents can be woken)"}
+    return _short(path) + purposes.get(path.name, "")
 
 
 def _budget(team_config: TeamConfig, blocks: list[Agents]) -> str:

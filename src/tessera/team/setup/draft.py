@@ -52,8 +52,8 @@ _REVIEW: Final = """\
 # by_default = false        # do not review a lead's change unless a reviewer is named
 """
 _PROVENANCE: Final = """\
-[provenance]
-publish = true              # share each landing's signed statement on the branch tessera-provenance
+# [provenance]              # each landing's signed statement stays private, unless you publish it
+# publish = true            # on the branch tessera-provenance, which is pushed if `push` is set
 """
 _BUDGET: Final = f"""\
 [budget]                    # for all agents and reviewers; beyond it, you are asked
