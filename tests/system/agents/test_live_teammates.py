@@ -147,7 +147,7 @@ def test_the_lead_hears_of_a_dialog_and_then_of_a_killed_worker(pair: Pair, lead
     pair.open(lead, worker)
     pair.call("delegate", text="Touch a file")
 
-    assert "has it\n" in pair.news("is waiting for your answer to a dialog")
+    assert "has it, for " in pair.news("is waiting for your answer to a dialog")
     assert "is waiting for your answer to a dialog" in pair.status()
 
     pair.worker_terminal.kill()
