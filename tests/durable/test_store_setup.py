@@ -64,16 +64,6 @@ def test_declarations_are_applied_changed_and_removed(
     assert [message.split()[0] for message in caplog.messages] == ["Removed"] * 3
 
 
-def test_a_queue_that_a_command_created_recovers_as_fast_as_a_new_one(store: tessera.Tessera) -> None:
-    store.define_queue("q")
-    declare(store).setup()
-    assert [(queue.heartbeat_seconds, queue.miss_limit) for queue in store.queues()] == [(5, 4)]
-
-    chosen = store.define_queue("q", heartbeat_seconds=60, miss_limit=3)
-    declare(store).setup()
-    assert store.queues() == [chosen]
-
-
 def test_what_others_set_is_kept(store: tessera.Tessera, caplog: pytest.LogCaptureFixture) -> None:
     """That is an operator's settings and limits, a limit changed by hand, and another app's declarations."""
     before = store.define_queue("q", heartbeat_seconds=90, max_attempts=7)

@@ -102,7 +102,6 @@ class App(BaseApp):
 
         Missing queues are created. With the default settings of a new queue, a task is retried within 25 s if
         its worker is killed. An attempt times out after an hour without a recorded step or progress report.
-        An existing queue with the default heartbeat gets the same fast recovery when an app first uses it.
 
         Args:
             store: An open store, or a path or URL as accepted by `tessera.open`. Defaults to `TESSERA_STORE`,

@@ -1,7 +1,7 @@
 """Update a store's queues, limits and schedules to match what an app declares in code.
 
-Settings that the code does not declare are left as they are, once an app has set up the queue. If the API key
-does not allow a change, the user is shown the command that an administrator must run.
+Settings that the code does not declare are left as they are. If the API key does not allow a change, the user
+is shown the command that an administrator must run.
 
 A *target* is one limit, budget or schedule. When its declaration is deleted from the code, it must be removed
 from the store, but anything that an operator created by hand must stay. So the store keeps a list of what
@@ -31,8 +31,12 @@ from tessera.queue.state import queue_settings
 
 log = get_logger("tessera")
 # A killed worker's lease expires after 20 s, and its task is retried after another 10 s.
-_HEARTBEAT: Final = {"heartbeat_seconds": APP_HEARTBEAT_SECONDS, "miss_limit": 4}
-NEW_QUEUE: Final = {**_HEARTBEAT, "backoff_base_seconds": 5, "lease_seconds": 3_600}
+NEW_QUEUE: Final = {
+    "heartbeat_seconds": APP_HEARTBEAT_SECONDS,
+    "miss_limit": 4,
+    "backoff_base_seconds": 5,
+    "lease_seconds": 3_600,
+}
 MAX_CRASHES: Final = 4
 LIMIT = "limit"
 SHARED_LIMIT = "shared limit"
@@ -185,7 +189,7 @@ class StoreSetup:
 
     def _define_queue(self, name: str, *, is_needed: bool, **more: int) -> None:
         current: models.QueueConfig | None = self._queues.get(name)
-        wanted = {**_initial_settings(current), **self._settings, **more}
+        wanted = {**({} if current else NEW_QUEUE), **self._settings, **more}
         stored = to_builtins(current) or {}
         changes: Any = {key: value for key, value in wanted.items() if stored.get(key) != value}
         has_crash_limit = "max_crashes" in wanted or (current and current.max_crashes)
@@ -264,17 +268,6 @@ def new_queue(name: str, settings: Mapping[str, Any]) -> models.DefineQueue:
     """Return the definition of a missing queue, for an app with these queue settings."""
     fields: dict[str, Any] = {**NEW_QUEUE, "max_crashes": MAX_CRASHES, **settings}
     return models.DefineQueue(name=name, **fields)
-
-
-def _initial_settings(queue: models.QueueConfig | None) -> Mapping[str, int]:
-    """Return the settings that a queue gets from the first app that uses it.
-
-    Every app sets `max_crashes`, so a heartbeat that is chosen afterwards is kept, even if it is the default.
-    """
-    if queue is None:
-        return NEW_QUEUE
-    has_defaults = all(getattr(queue, name) == queue_settings.defaults()[name] for name in _HEARTBEAT)
-    return _HEARTBEAT if has_defaults and not queue.max_crashes else {}
 
 
 def _is_overridden(target: SettingName, current: Settings | None, recorded: list[Declared]) -> bool:
