@@ -37,6 +37,8 @@ _THEME = """
 echo '@media (prefers-color-scheme: dark) { body { background: #111; color: #eee; } }' > dark.css
 echo 'Adds `dark.css`, which follows the system setting.'
 """
+_TESTS = "".join(f'<testcase classname="app" name="test_{number}"/>' for number in range(24))
+_MAKEFILE = f"test:\n\t@echo '<testsuite>{_TESTS}</testsuite>' > report.xml\n"
 _REVIEW = r"""
 id=$(sed -n 's/.*{"review": "\([^"]*\)".*/\1/p' | tail -1)
 decision=approve; comment="Correct, and no larger than it needs to be."
@@ -83,7 +85,9 @@ def sample_job(directory: Path) -> Iterator[SampleJob]:
     with closing(project.store), Team(project) as team:
         review = {"name": "reviewer", "command": str(_script(team, "reviewer", _REVIEW))}
         blocks = _author(team, "sonnet", _EXPORT, 0.06), _author(team, "haiku", _THEME, 0.02)
-        team.set_up(*blocks, review, landing={"check": "exit 0", "strategy": "squash", "gates": True})
+        project.commit("Makefile", _MAKEFILE)
+        landing = {"check": "make test", "junit": ["report.xml"], "strategy": "squash", "gates": True}
+        team.set_up(*blocks, review, landing=landing)
         lead, writer, tester = (_join(team, name) for name in ("claude", "codex", "opencode"))
         ids = {
             "export": lead.change(title="Add CSV export", to="sonnet", review="reviewer"),

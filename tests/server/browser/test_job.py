@@ -32,7 +32,7 @@ def test_a_user_follows_a_job_and_answers_its_questions(tmp_path: Path, browser:
         commit = job.project.git("log", "-1", "--format=%H", "--", "export.py")[:12]
 
         author = f"sonnet#{job.ids['export'][-4:]}"
-        export = rf"reviewer approved\s*Diff\s*Commit {commit} in main\s*exit 0 passed"
+        export = rf"reviewer approved\s*Diff\s*Commit {commit} in main\s*make test passed"
         export += rf"[^#]*{author}\s*Landed\s*\$0\.62\+"
         expect(rows.first).to_contain_text(re.compile(export))
         expect(rows.nth(3)).to_contain_text(re.compile(r"Level 2: .*opencode-1\s*Done\s*not measured", re.S))
