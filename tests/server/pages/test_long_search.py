@@ -22,7 +22,7 @@ def test_an_old_task_is_found_counted_and_can_be_changed(
 
     assert [box["value"] for box in page.named("input") if box.get("name") == "task"] == ["old"]
     assert "1 task\n" in page.text
-    assert "Cancel all 1\n" in page.text
+    assert "Cancel all 1…\n" in page.text
     assert "among the" not in page.text
 
     # A search for words is slower, so it stops after one scan until it is asked to continue.
@@ -32,5 +32,5 @@ def test_an_old_task_is_found_counted_and_can_be_changed(
     page = client.get(further)
     assert [box["value"] for box in page.named("input") if box.get("name") == "task"] == ["old"]
     assert "1 task among the next 801 searched" in page.text
-    assert "Cancel all 1\n" in page.text
+    assert "Cancel all 1…\n" in page.text
     assert "Continue searching" not in page.text
