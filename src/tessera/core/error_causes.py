@@ -100,7 +100,8 @@ _CODE: Final = re.compile(
 _DIAGNOSTIC: Final = re.compile(r"(?i:error)[ :\[]{1,2}([A-Z]{1,5}-?\d{3,5})\b")  # TS2345, E0308
 # The error numbers of databases and operating systems. A count, as in "error: 3 rows failed", is not one.
 _ERROR_NUMBER: Final = re.compile(
-    r"""(?:error|err|errnum|\bmsg)(?:\ (?:no\.?|number))?[\ :=\#(\[]{1,3}+(-?\d{1,10}+)
+    r"""(?<!key)(?<!value)(?<!index)(?<!assertion)                  # these exceptions quote data
+            (?:error|err|errnum|\bmsg)(?:\ (?:no\.?|number))?[\ :=\#(\[]{1,3}+(-?\d{1,10}+)
             (?=\.?$|[)\]]|[:,;]\ |\ \(|\ -\ |\ at\ line)            # ERROR 1045 (28000), os error 2)
         | \berror\ (\d{4,5}+)\ (?-i:[A-Z])                          # ERROR 1045 Access denied
         | (?:^|error:?\ ?)\((\d{4,5}+),\ b?['"]                     # OperationalError: (1045, "...")

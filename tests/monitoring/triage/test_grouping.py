@@ -77,6 +77,7 @@ def test_the_summary_names_the_failure(name: str, summary: str) -> None:
         ("row {} failed after 500 ms", string.digits, 3),
         ("error: 1{} rows were rejected", string.digits, 3),
         ("ERROR 2026-01-08 12:00:0{}: no disk", string.digits, 1),
+        ("ValueError: 1{}", string.digits, 3),
         ("error 1{} of 2000", string.digits, 3),
         ("PROJ-1{}: cannot be closed", string.digits, 3),
     ],
