@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 import tessera
+from tessera.errors import Unavailable
 from tessera.testing.postgres import Server, database
 from tests.support.machine_pauses import watching_for_pauses
 from tests.support.postgres_roles import owner_of
@@ -134,7 +135,7 @@ def test_a_fleet_finishes_while_budgets_run_out_and_are_raised(fleet, processes,
     def supervise():
         try:
             raise_spent_budgets()
-        except tessera.Unavailable:
+        except Unavailable:
             if not fleet.was_paused():  # a statement that spans a pause times out
                 raise
         return fleet.is_finished()
