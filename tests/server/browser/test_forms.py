@@ -150,8 +150,9 @@ def check_post(user):
     token = user.field("form").input_value()
     if not case.wrong:
         user.field("form").evaluate("input => { input.value = 'expired'; }")
-    user.submit(case.typed | case.wrong)
-    user.expect_error(case.typed | case.wrong, "" if case.wrong else "expired")
+    if case.wrong or page.has_script or not case.after:  # otherwise, an expired follow-up form is gone
+        user.submit(case.typed | case.wrong)
+        user.expect_error(case.typed | case.wrong, "" if case.wrong else "expired")
     assert page.evaluate("() => window.stays") or not page.has_script
 
     user.field("form").evaluate("(input, token) => { input.value = token; }", token)
