@@ -85,7 +85,7 @@ def test_only_unusual_requests_need_a_person(home: Home, model: Model, outside: 
     home.run("tessera", "queues", "define", program)
     home.run("tessera", "enqueue", program, "code", '{"do": "Add a test."}', "--task-id", program)
     rules = (f"--allow={rule}" for rule in RULES)
-    options = ("--worker", "w", "--agent", program, "--once", "--answer-wait", "600", *rules)
+    options = ("--worker", "w", "--agent", program, "--once", "--no-sandbox", "--answer-wait", "600", *rules)
     worker = home.start("tessera", "work", program, *options)
     with tessera.open(str(home.project / "tessera.db")) as store:
 
