@@ -85,7 +85,7 @@ def test_show_pluralizes_counts(cli, store, enqueue) -> None:
 def test_unknown_task_is_not_found(cli) -> None:
     """A task that does not exist is `not_found`."""
     assert cli("tasks", "show", "absent", code=1).stderr.startswith("error: not_found: ")
-    assert "tessera tasks find" in cli("logs", "absent", code=1).stderr
+    assert "tessera search" in cli("logs", "absent", code=1).stderr
 
 
 def test_results_show_every_submit(cli, store, enqueue) -> None:
