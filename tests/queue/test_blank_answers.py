@@ -14,15 +14,13 @@ from tests.support.harness import StoreHarness
 def ways_to_answer(harness: StoreHarness, schema: Any) -> list[Callable[[Any], object]]:
     """Ask questions that keep or end their leases, and return a function that answers each."""
     store = harness.store
-    running, parked, resumed = (harness.leased() for _ in range(3))
+    running, parked = (harness.leased() for _ in range(2))
     asked = store.ask(running.task_id, running.fencing_token, "Which?", answer_schema=schema)
-    for lease in (parked, resumed):
-        store.park(lease.task_id, lease.fencing_token, "Which?", input_schema=schema)
+    store.park(parked.task_id, parked.fencing_token, "Which?", input_schema=schema)
     (blocking,) = store.questions(parked.task_id).questions
     return [
         lambda text: store.answer(asked.question_id, text),
         lambda text: store.answer(blocking.question_id, text),
-        lambda text: store.resume(resumed.task_id, text),
     ]
 
 

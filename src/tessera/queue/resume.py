@@ -52,7 +52,8 @@ def resume(tx: Transaction, runtime: Runtime, caller: Caller, request: Resume) -
 def _answer(
     tx: Transaction, runtime: Runtime, caller: Caller, task: TaskRow, question: KeyedQuestion, document: str
 ) -> TaskView:
-    input_schema.validate_answer(document, question.answer_schema, "input")
+    if question.answer_schema is not None:
+        input_schema.validate_input(document, question.answer_schema, "input")
     after = questions.after_answer(tx, task)
     view = tasks.view(tx, caller, after)
     runtime.crash_point("resume.read")

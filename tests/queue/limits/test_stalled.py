@@ -40,7 +40,7 @@ def on_the_overview(scene: Scene) -> list[str]:
         return scene.store._transport._engine.read(run, OWNER, ask)
 
     actions: Any = SimpleNamespace(read=read, runtime=scene.world.runtime())
-    request: Any = SimpleNamespace(caller=OWNER, version="", session=None)
+    request: Any = SimpleNamespace(caller=OWNER, version="", session=None, user_name="ann")
     return [each.queue for each in asyncio.run(AttentionCache(actions).summary(request)).stalled_queues]
 
 

@@ -108,6 +108,7 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
     if question.awaited is False:
         cause = "its deadline has passed" if question.timed_out else "the task no longer waits for it"
         raise InvalidState(f"the question cannot be answered: {cause}")
+    input_schema.refuse_blank(document, bytes(question.answer_schema).decode(), "answer")
     resumption = None
     after = task if row.wait_key is None else after_answer(tx, task)
     if (
@@ -119,8 +120,8 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
         resumption = stored_questions.resumption(
             tx, runtime, caller, task, document, "answer", worker, withdraws
         )
-    elif not withdraws:
-        input_schema.validate_answer(document, row.answer_schema, "answer")
+    elif row.answer_schema is not None and not withdraws:
+        input_schema.validate_input(document, row.answer_schema, "answer")
     approval = budgets.Approval(tx, task, question)
     author = worker or _name_of(tx, caller)
     runtime.crash_point("answer.read")

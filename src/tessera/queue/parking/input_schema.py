@@ -70,18 +70,15 @@ def validate_input(document: str, schema: str, where: str = "input") -> None:
         raise InvalidRequest(f"{where}{_explained(error, msgspec.json.decode(schema))}"[:DETAIL_CHARS_MAX])
 
 
-def validate_answer(document: str, schema: str | None, where: str) -> None:
-    """Validate the answer to a question, which may have no schema.
+def refuse_blank(document: str, schema: str | None, where: str) -> None:
+    """Raise `InvalidRequest` if an answer is blank text that its schema does not offer as a choice or default.
 
-    Blank text is refused, because it would resume a task, and perhaps pay an agent, without telling it
-    anything. A schema can still offer it as a choice or a default.
+    It would resume a task, and perhaps pay an agent, without telling it anything.
     """
     if document.startswith('"') and is_blank(text := msgspec.json.decode(document)):
         offers = msgspec.json.decode(schema or "{}")
         if not isinstance(offers, dict) or text not in _offered(offers):
             raise InvalidRequest(f"{where}: must not be blank; write an answer, or cancel the task")
-    if schema is not None:
-        validate_input(document, schema, where)
 
 
 def is_blank(text: str) -> bool:

@@ -90,7 +90,7 @@ def resumption(
     `where` is the field name to use in error messages. A withdrawal decides nothing, so it is not validated.
 
     Raises:
-        InvalidRequest: `document` is blank text, or does not match the task's schema.
+        InvalidRequest: `document` does not match the task's schema.
         Forbidden: The task is waiting for a code review, and the caller is an agent or the code's author.
     """
     if task.due is not None and task.due <= tx.now:
@@ -102,8 +102,7 @@ def resumption(
         purpose, subject = meaning_of(question.purpose, question.subject)
         if purpose == "review":
             review_authors.refuse(tx, caller, worker, task, subject.get("tasks", "").split())
-    if not withdraws:
-        input_schema.validate_answer(document, schema and schema.value, where)
+        input_schema.validate_input(document, schema.value, where)
     return Resumption(
         task, transitions.started(task, tx.now), document, question.question_id, stored is not None
     )

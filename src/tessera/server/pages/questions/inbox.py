@@ -89,6 +89,7 @@ class Work(Handlers):
         question_id = question.question_id if question else None
         try:
             answer = await self._actions.engine.compute(partial(_answer_json, request, parked.schema))
+            input_schema.refuse_blank(answer.decode(), parked.schema, "input")
             params = Resume(task_id=parked.view.task_id, input=Raw(answer), park=park)
             await self._actions.write(request, "resume", params)
         except InvalidRequest as error:
