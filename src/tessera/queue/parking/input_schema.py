@@ -71,7 +71,7 @@ def validate_input(document: str, schema: str, where: str = "input") -> None:
 
 
 def refuse_blank(document: str, schema: str | None, where: str) -> None:
-    """Raise `InvalidRequest` if an answer is blank text that its schema does not offer as a choice or default.
+    """Raise `InvalidRequest` if an answer is blank text, unless its schema offers that.
 
     It would resume a task, and perhaps pay an agent, without telling it anything.
     """
