@@ -9,7 +9,7 @@ import pytest
 from tessera import Tessera
 from tessera.core.errors import Unavailable
 from tessera.landing.dependencies import task_status
-from tessera.plans import identity, importer, storing, tasks
+from tessera.plans import identity, importer, matching, storing, tasks
 from tests.plans.sample_plans import phases
 from tests.plans.stored_lists import Lists
 
@@ -123,6 +123,21 @@ def test_a_repository_that_appears_around_a_plan_repeats_no_task(lists: Lists) -
     assert identity.repository_of(lists.directory) == lists.directory
     assert lists.up("- [ ] Release\n") == {"done": 1}
     assert lists.warnings == []
+
+
+def test_a_plans_task_in_its_repository_beats_one_from_before(lists: Lists, monkeypatch) -> None:
+    lists.up("- [ ] Release\n")
+    (first,) = lists.store.tasks()
+    lists.store.cancel(first.task_id, "Not yet.")
+    (lists.directory / ".git").mkdir()
+    (lists.directory / ".git/HEAD").touch()
+    with monkeypatch.context() as unaware:
+        unaware.setattr(matching, "_former_checkouts", lambda *_: [])
+        unaware.setattr(matching, "_moved", lambda *_: {})
+        lists.up("- [ ] Release\n")
+    lists.work()
+
+    assert lists.up("- [ ] Release\n") == {"done": 1}
 
 
 def test_a_repository_that_disappears_around_a_plan_repeats_no_task(lists: Lists) -> None:

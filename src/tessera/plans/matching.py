@@ -108,9 +108,12 @@ def match(
         for is_verbatim in (False, True)
     )
     earlier = [*verbatim.items()]
-    for checkout in _former_checkouts(plan, [source for source, _ in unmatched.values()]):
-        named = identity.named_sources(plan, checkout=checkout)
-        earlier += renumber_namesakes(plan, named, brief_of, is_taken).items()
+    new_items = {item for item, source in sources.items() if source.id not in unmatched}
+    checkouts = _former_checkouts(plan, [source for source, _ in unmatched.values()])
+    for checkout, is_verbatim in product(checkouts, (True, False)):
+        named = identity.named_sources(plan, verbatim=is_verbatim, checkout=checkout)
+        former = renumber_namesakes(plan, named, brief_of, is_taken)
+        earlier += [(item, source) for item, source in former.items() if item in new_items]
     wanted = {item for item in sources if item.is_open or (with_done and item.skipped == DONE)}
     task_ids: dict[Item, str] = {}
     current = {source.id for source in sources.values()}
