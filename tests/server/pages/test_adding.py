@@ -82,15 +82,15 @@ def test_a_function_is_started_only_if_a_running_worker_has_it(service, queue, u
     ui = ui_client(service.key(queues=[queue]))
     assert {"refund", "ship"} <= {option["value"] for option in ui.get(ADD).named("option")}
     assert "ship" not in ui_client(service.key(queues=[service.queue(f"{queue}-2")])).http.get(ADD).text
-    for kind in ("", "refnud"):
-        refused = ui.send(ADD, ADD, 400, queue=queue, kind=kind, text='{"order": 78}')
-        assert (marked_field(refused), "one of: refund, ship" in refused.text) == ("kind", True)
+    refused = ui.send(ADD, ADD, 400, queue=queue, kind="refnud", text='{"order": 78}')
+    assert (marked_field(refused), "one of: refund, ship" in refused.text) == ("kind", True)
     for text in ("order 78", "[78]"):
         assert marked_field(ui.send(ADD, ADD, 400, queue=queue, kind="refund", text=text)) == "text"
 
     ui.send(ADD, ADD, queue=queue, kind="refund", text='{"order": 78}')
     (task,) = tasks_in(service, queue)
     assert (task.kind, task.brief, bool(task.labels)) == ("refund", {"order": 78}, False)
+    ui.send(ADD, ADD, queue=queue, text="Hello")  # for an agent, which announces no kinds
 
 
 def test_a_queued_task_suggests_a_worker_only_if_that_would_help(service, queue, ui_client):

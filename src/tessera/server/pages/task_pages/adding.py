@@ -62,7 +62,7 @@ class AddTask(Handlers):
             if not (new_queue and allowed.may_create) or queue in existing:
                 raise Forbidden(f"you cannot add a task to the queue {queue}: choose another queue")
             await self._actions.write(request, "define_queue", models.DefineQueue(name=queue))
-        elif not recipient and task.kind != CODING_KIND:
+        elif not recipient and request.form_text("kind"):
             await self._check_handled(request, task.kind, queue)
         added: models.Enqueued = await self._actions.write(request, "enqueue", task)
         self._attention.invalidate(request)
@@ -72,12 +72,12 @@ class AddTask(Handlers):
         return redirect(path_of("admin", "tasks", added.task_id, did="added"))
 
     async def _check_handled(self, request: PageRequest, kind: str, queue: str) -> None:
-        """Refuse a task that the queue's running workers would leave unclaimed."""
+        """Refuse a function that none of the queue's running workers has."""
         handled = (await self._actions.read(request, _HANDLED_KINDS, {queue})).get(queue)
         if handled and kind not in handled:
-            is_named = request.form_text("kind")
-            problem = describe_unknown([kind]) if is_named else "no running worker takes tasks in words"
-            raise InvalidRequest(f"kind: in {queue}, {problem}. Enter one of: {', '.join(handled)}")
+            raise InvalidRequest(
+                f"kind: in {queue}, {describe_unknown([kind])}. Enter one of: {', '.join(handled)}"
+            )
 
     async def _destinations(self, request: PageRequest) -> Destinations:
         allowed = (await self._attention.summary(request, refresh=True)).destinations
