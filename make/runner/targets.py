@@ -19,7 +19,7 @@ REPLAY = under(
 )
 
 LINT = Check("lint", "make lint")
-CONFORMANCE = [conformance("store", on_disk=True), conformance("http", keywords=f"not ({LARGE})")]
+CONFORMANCE = conformance("store", on_disk=True)
 
 # `make test-JOB` runs these groups, with only the tools of `make tools-JOB`.
 # The last group is the largest and has several processes, so that every core is busy until the end.
@@ -56,6 +56,7 @@ JOBS: dict[str, list[Group]] = {
         part("commands"),
         part("service"),
         part("browser"),
+        conformance("http", keywords=f"not ({LARGE})"),
         conformance("asgi", "service"),
         conformance("edge", "service/test_t11_mcp.py service/test_t22_pages.py test_st03_objects.py"),
     ],
@@ -102,9 +103,9 @@ def without_first_tier(group: Group) -> Group:
 
 
 TARGETS: dict[str, list[Group]] = {
-    "test": [LINT, *CONFORMANCE, *(replace(part(name), tier="first") for name in FIRST_TIER)],
+    "test": [LINT, CONFORMANCE, *(replace(part(name), tier="first") for name in FIRST_TIER)],
     "test-rest": [without_first_tier(group) for group in JOB_GROUPS],
-    "test-all": [LINT, *CONFORMANCE, *JOB_GROUPS],
+    "test-all": [LINT, CONFORMANCE, *JOB_GROUPS],
     "test-slow": SLOW,
     **{f"test-{job}": groups for job, groups in JOBS.items()},
 }

@@ -142,6 +142,7 @@ def test_the_consent_names_each_programs_login(run, home, monkeypatch):
         ("work", "tasks", "--drain", "--agent", "claude"),
     ],
 )
+@pytest.mark.costly
 def test_without_a_terminal_earlier_settings_stop_the_command(run, command, monkeypatch):
     used_by_an_earlier_version()
     run("enqueue", "tasks", "Fix it")
@@ -160,6 +161,7 @@ def test_without_a_terminal_earlier_settings_stop_the_command(run, command, monk
 @pytest.mark.usefixtures("terminal")
 @pytest.mark.parametrize("line_end", ["\n", "\r\n"])
 @pytest.mark.parametrize("answer", ["y", "keep"])
+@pytest.mark.costly
 def test_one_question_covers_the_earlier_settings_and_the_consent(run, answer, line_end):
     text = EARLIER.replace("enabled = true", "enabled = false").replace("\n", line_end)
     used_by_an_earlier_version(text)

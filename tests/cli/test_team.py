@@ -215,6 +215,7 @@ def test_an_agent_cannot_consent(run, home, monkeypatch, variable):
         ("[sandbox]\nenabled = false", "", "sandbox.enabled"),
     ],
 )
+@pytest.mark.costly
 def test_only_tighter_limits_need_no_new_consent(run, monkeypatch, old, new, changed):
     monkeypatch.setattr(Bubblewrap, "problem", lambda _: None)
     Path("swarm.toml").write_text(SETTINGS)

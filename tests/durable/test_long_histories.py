@@ -180,6 +180,7 @@ def test_unusual_items_keep_their_hashes(item):
 
 
 @pytest.mark.parametrize("form", [dict, Model])
+@pytest.mark.costly
 def test_a_captured_list_becomes_too_large_at_the_same_step(monkeypatch, form):
     monkeypatch.setattr(snapshot, "READ_VALUES_MAX", 100)
     first, second, messages = InputReader(collect), InputReader(collect), []

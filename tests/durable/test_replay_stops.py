@@ -69,10 +69,12 @@ def test_a_stop_runs_no_handler_and_names_its_step_and_remedies(shop):
     assert shop.doubts == []
 
 
+@pytest.mark.costly
 def test_a_plain_retry_stops_again(shop):
     assert shop.retry().state == "dead"
 
 
+@pytest.mark.costly
 def test_the_operator_keeps_the_recorded_result(shop):
     shop.retry("reuse")
     shop.finish()
@@ -80,6 +82,7 @@ def test_the_operator_keeps_the_recorded_result(shop):
     assert (shop.result, shop.effects) == ("quote 100 #1", ["quote 100 #"])
 
 
+@pytest.mark.costly
 def test_the_operator_runs_the_step_again_and_is_asked_again(shop):
     shop.retry("rerun")
     shop.answer("quote 900 #1")
@@ -294,6 +297,7 @@ CHANGES = {
 
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize("name", CHANGES)
+@pytest.mark.costly
 def test_a_change_that_cannot_be_repeated_stops_the_replay(pipeline, name, is_async):
     create, change, expected = CHANGES[name]
 
@@ -387,6 +391,7 @@ def test_the_operator_continues_without_a_harmless_change(pipeline):
     assert (pipeline.finish().state, pipeline.effects) == ("done", ["a", "b"])
 
 
+@pytest.mark.costly
 def test_large_captured_data_must_match_too(pipeline):
     def flow(context):
         documents = [Document(text) for text in texts]

@@ -8,6 +8,7 @@ from tessera.changes.stored import Checkpoint
 from tessera.landing.review import unchecked
 from tessera.repository.config import Agents, Forge, Landing, PullRequests
 from tessera.team.agents import review_setup
+from tests.support.long_runs import costly_after
 from tests.support.team.project import AGENT
 from tests.support.team.scripted_reviewer import APPROVE, Reviewer
 from tests.support.team.started_team import SCRIPTED
@@ -98,7 +99,7 @@ def test_the_order_of_preference(tmp_path, author, keys, expected):
     assert review_setup.default_reviewers(BLOCKS, author, environ) == [BLOCKS[at] for at in expected]
 
 
-@pytest.mark.parametrize("remedy", ["approve", "true", "test -e a"])
+@pytest.mark.parametrize("remedy", costly_after(1, ["approve", "true", "test -e a"]))
 @pytest.mark.parametrize("has_reviewer", [False, True])
 def test_without_a_check_a_change_waits_for_the_user(project, workers, cli, tmp_path, remedy, has_reviewer):
     reviewer = has_reviewer and Reviewer(workers, tmp_path, APPROVE)

@@ -93,6 +93,7 @@ def test_the_log_reads_only_the_newest_of_each_mailbox(mail, catalog, alice, bob
     assert (len(log.messages), log.total, log.is_exact) == (100, 100, True)
 
 
+@pytest.mark.costly
 def test_sent_verifies_the_whole_ledger_in_bounded_memory(mail, alice):
     newest = mail.send(ALICE, BOB, "x" * 500)
     extend_ledger(alice, 2_000)

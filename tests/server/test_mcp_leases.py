@@ -57,6 +57,7 @@ def test_a_late_result_is_saved(service, store, path):
 
 
 @pytest.mark.parametrize("path", PATHS)
+@pytest.mark.costly
 def test_a_lite_task_is_claimed_with_its_proof(service, store, lite_key, path):
     task_id = put(store, brief="x" * 9_000)
     call = tools(service, path, lite_key)

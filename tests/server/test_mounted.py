@@ -76,6 +76,7 @@ def test_a_body_that_the_server_has_dropped_is_never_taken_as_empty(service, chu
     assert added or "--http h11" in reply.json["detail"]
 
 
+@pytest.mark.costly
 def test_a_vanished_long_poll_takes_no_task(service):
     queue = service.queue("vanished")
     body = b'{"queue": "vanished", "worker": "w", "wait_seconds": 30}'

@@ -153,6 +153,7 @@ def test_an_idempotency_key_is_a_header(service: RunningService) -> None:
     assert service.get(f"/v1/tasks/{task}/results").json["results"] == []
 
 
+@pytest.mark.costly
 def test_h08_an_internal_error_reveals_no_details(own_service: RunningService) -> None:
     """H08: a corrupted store gives 500 `internal` with the traceback only in the log. The service
     continues.

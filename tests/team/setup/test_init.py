@@ -350,6 +350,7 @@ PROJECTS: dict[str, tuple[dict[str, str], str | None, str | None]] = {
 
 
 @pytest.mark.parametrize(("files", "setup", "check"), PROJECTS.values(), ids=PROJECTS)
+@pytest.mark.costly
 def test_detection(
     repository: Repository, files: dict[str, str], setup: str | None, check: str | None
 ) -> None:
