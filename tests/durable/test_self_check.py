@@ -83,7 +83,6 @@ def test_one_renamed_instruction_is_noticed(store, monkeypatch, name):
         run_task(task)
 
 
-@pytest.mark.costly
 def test_only_the_commands_that_run_task_functions_refuse(tmp_path):
     def python(*args):
         return subprocess.run(
