@@ -57,7 +57,8 @@ def install(installer: str, source: str, python: str, home: Path) -> list[Path]:
 @pytest.mark.parametrize("installer", ["uv", "pip"])
 def test_the_first_pages_and_the_demo_work(installer: str, source: str, python: str, home: Path) -> None:
     scripts = install(installer, SOURCES[source], python, home)
-    path = os.pathsep.join([*map(str, scripts), "/usr/local/bin", os.defpath])
+    programs = ROOT / ".venv" / "programs"  # has bubblewrap, if the system does not
+    path = os.pathsep.join([*map(str, scripts), "/usr/local/bin", os.defpath, str(programs)])
 
     for page in PAGES:
         assert_as_shown(ROOT / page, path)
