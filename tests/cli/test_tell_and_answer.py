@@ -50,7 +50,7 @@ def test_several_questions_are_listed_instead_of_answered(any_cli, store, token)
 
     assert store.task("report").state == "ready"
     assert "not waiting" in any_cli("answer", "report", "again", code=1).stderr
-    assert "tessera tasks find" in any_cli("answer", "absent", "yes", code=1).stderr
+    assert "tessera search" in any_cli("answer", "absent", "yes", code=1).stderr
 
 
 @pytest.mark.parametrize("more", ["other", "--dry-run", "--queue=q", "--from-scratch", "-mAgain"])

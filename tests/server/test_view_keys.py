@@ -25,6 +25,7 @@ from tests.server.pages.ui_client import Page, UiClient
 from tests.server.running import RunningService, serving
 from tests.support.operation_records import RECORDS
 from tests.support.refusals import dump
+from tests.support.reviews import COMMIT
 
 WIDEST = {"scopes": ["view", "store"], "effect_classes": ["read", "write-internal", "write-repo"]}
 REFUSAL = "the `view` scope cannot"
@@ -114,6 +115,7 @@ def test_every_operation_of_the_library(service, key):
 def test_every_form(service, values, ui):
     token = ui.get("/work").form("/work/sign-out")["form"]
     form = {"form": token, "mode": "json", "input": "{}", "park": "1", "decision": "approve"}
+    form["commit"] = COMMIT
     targets = {**values, **{name: ["own"] for name in ("name", "alert_id", "key_id", "change_id")}}
     refused = set()
     with no_table_changes(service):
@@ -121,10 +123,7 @@ def test_every_form(service, values, ui):
             if route.post is None or "/sign-" in route.template:
                 continue
             for path in every_page.paths(route, targets):
-                hidden = {}
-                if "/reviews/" in path:
-                    hidden = dict(re.findall(r'name="(commit)" value="(\w+)"', ui.http.get(path).text))
-                response = ui.http.post(path, data=form | hidden)
+                response = ui.http.post(path, data=form)
                 assert response.is_client_error, path
                 if response.status_code == 403:
                     refused.add(route.template)
@@ -136,7 +135,7 @@ def test_pages_offer_only_what_the_key_can_do(service, values, ui):
     with no_table_changes(service):
         responses = every_page.read_all(ui, values)
     shown = "".join(response.text for response in responses.values())
-    assert set(re.findall(r"<button[^>]*>([^<]*)", shown)) <= {
+    assert set(re.findall(r"<button(?! disabled hidden)[^>]*>([^<]*)", shown)) <= {
         "Pause updates",
         "Sign out",
         "Sign in",
