@@ -25,7 +25,6 @@ from tests.server.pages.ui_client import Page, UiClient
 from tests.server.running import RunningService, serving
 from tests.support.operation_records import RECORDS
 from tests.support.refusals import dump
-from tests.support.reviews import COMMIT
 
 WIDEST = {"scopes": ["view", "store"], "effect_classes": ["read", "write-internal", "write-repo"]}
 REFUSAL = "the `view` scope cannot"
@@ -114,9 +113,14 @@ def test_every_operation_of_the_library(service, key):
 @pytest.mark.costly
 def test_every_form(service, values, ui):
     token = ui.get("/work").form("/work/sign-out")["form"]
-    form = {"form": token, "mode": "json", "input": "{}", "park": "1", "decision": "approve"}
-    form["commit"] = COMMIT
-    targets = {**values, **{name: ["own"] for name in ("name", "alert_id", "key_id", "change_id")}}
+    form = {"form": token, "mode": "json", "input": "{}", "park": "1", "decision": "approve", "text": "Hi"}
+    with tessera.open(str(service.store)) as store:
+        reviews = (each for each in store.questions(queue="own.landing") if each.purpose == "review")
+        form["commit"] = next(reviews).subject["commit"]
+    targets = {
+        **values,
+        **{name: ["own"] for name in ("name", "alert_id", "key_id", "change_id", "filename")},
+    }
     refused = set()
     with no_table_changes(service):
         for route in every_page.routes():

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from tessera.core.errors import NotFound
+from tessera.core.errors import Forbidden, NotFound
 from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.page_request import PageRequest, done
@@ -28,6 +28,8 @@ class MailActions(Handlers):
         return await self._close(request, reply="")
 
     async def _close(self, request: PageRequest, reply: str) -> Response:
+        if request.caller.is_viewer:
+            raise Forbidden("a key with the `view` scope cannot act on mail: sign in with `tessera sign-in`")
         filename = request.path_params["filename"]
         if all(message.filename != filename for message in await self._attention.unread_mail(request)):
             raise NotFound("this message is not among your unread mail: reload the page")
