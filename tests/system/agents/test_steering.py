@@ -35,9 +35,8 @@ def test_a_message_interrupts_a_long_command(home: Home, model: Model, program: 
     with tessera.open(str(home.project / "tessera.db")) as store:
         store.define_queue("tasks")
         store.enqueue(queue="tasks", kind="code", brief={"do": "Indent it"}, task_id=program)
-        worker = home.start(
-            "tessera", "work", "tasks", "--worker", "w", "--once", "--agent", program, "--allow", "all"
-        )
+        options = ("--agent", program, "--allow", "all", "--no-sandbox")  # a sandbox would hide the stop file
+        worker = home.start("tessera", "work", "tasks", "--worker", "w", "--once", *options)
         until(lambda: any((path / "started").exists() for path in home.worktrees()), "the command")
         home.run("tessera", "tell", program, message)
         until(lambda: model.times_seen(message), "the message to reach the model")

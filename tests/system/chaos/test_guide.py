@@ -75,7 +75,7 @@ def test_postgres_guide_commands_succeed(tmp_path: Path) -> None:
 
 
 def test_postgres_deployment_uses_known_settings() -> None:
-    """Every `TESSERA_` variable in the deployment files is a setting, or is for a client or the proxy."""
+    """Every `TESSERA_` variable in the deployment files is a setting, or is for `serve`, a client or the proxy."""
     settings = {f"TESSERA_{name.upper()}" for name in Settings.__struct_fields__}
     named = {
         name
@@ -83,4 +83,4 @@ def test_postgres_deployment_uses_known_settings() -> None:
         for name in re.findall(r"TESSERA_\w+", path.read_text(encoding="utf-8"))
     }
     assert {"TESSERA_STORE", "TESSERA_EDGE_SECRET", "TESSERA_HOST"} <= named
-    assert named - settings == {"TESSERA_KEY", "TESSERA_NODES", "TESSERA_PROXY_PORT"}
+    assert named - settings == {"TESSERA_KEY", "TESSERA_NODES", "TESSERA_PROXY_PORT", "TESSERA_PUBLIC_STATUS"}
