@@ -75,7 +75,7 @@ def test_postgres_guide_commands_succeed(tmp_path: Path) -> None:
 
 
 def test_postgres_deployment_uses_known_settings() -> None:
-    """Every `TESSERA_` variable in the deployment files is a setting, or is for `serve`, a client or the proxy."""
+    """Every `TESSERA_` variable in the deployment files is known to the service, a client or the proxy."""
     settings = {f"TESSERA_{name.upper()}" for name in Settings.__struct_fields__}
     named = {
         name
