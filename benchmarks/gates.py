@@ -21,7 +21,7 @@ from tessera.core.redaction import Redactor
 from tessera.landing.gates.experiments import Experiments
 from tessera.landing.gates.findings import Finding, describe
 from tessera.landing.gates.inspection import Inspection
-from tessera.repository.checks.checker import Observation
+from tessera.repository.checks.observation import Observation
 from tessera.repository.checks.results import CheckResult, PartResult
 from tessera.repository.config import Part
 from tessera.repository.git.command import Git

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.repository.checks.checker import Observation
+from tessera.repository.checks.observation import Observation
 from tessera.repository.checks.results import Status
 from tessera.repository.config import Part
 from tests.support.team.small_suite import MODULES

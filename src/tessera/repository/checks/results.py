@@ -139,6 +139,7 @@ class CheckResult(Struct, frozen=True):
     excused: frozenset[str] = frozenset()  # the tests whose failure does not stop the runners
     flaky: tuple[str, ...] = ()  # the tests, or else the failure, that an earlier run of these files had
     runs: int = 1  # of these files in a row
+    started_at: int = 0  # before its installation, in microseconds
     finished_at: int = 0  # in microseconds
 
     @property

@@ -23,7 +23,7 @@ from tessera.core.error_causes import error_summary
 from tessera.core.system.child_process import ChildProcess
 from tessera.core.text.safe_text import one_line
 from tessera.repository import untrusted_files
-from tessera.repository.checks.checker import Observation
+from tessera.repository.checks.observation import Observation
 from tessera.repository.checks.results import CheckResult, PartResult, Status, listed
 from tessera.repository.config import FILE, Part, TeamConfig
 from tessera.repository.git.checkout import CONTROL_DIRECTORY

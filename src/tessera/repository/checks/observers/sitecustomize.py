@@ -3,9 +3,9 @@
 The project's own Python loads a copy of this file as it starts. So it must work on Python 3.7, import little,
 and leave other programs alone.
 
-`checks/checker.py` puts that copy on `PYTHONPATH`, and reads the results. `Finder` waits until a test runner
-is imported, and then patches it. A test is *excused* if it already fails on the target branch. The runner is
-told that such a failure was a skip or was expected, so that it continues.
+`checks/observation.py` puts that copy on `PYTHONPATH`, and reads the results. `Finder` waits until a test
+runner is imported, and then patches it. A test is *excused* if it already fails on the target branch. The
+runner is told that such a failure was a skip or was expected, so that it continues.
 """
 
 from __future__ import annotations
