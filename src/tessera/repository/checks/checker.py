@@ -224,7 +224,7 @@ class Checker:
         if result.code in (-SIGKILL, 128 + SIGKILL) and not result.timed_out:  # a shell reports the second
             raise Failed(f"`{part.text}` was killed, perhaps because the machine ran out of memory")
         code = None if result.timed_out else result.code
-        return PartResult(part, code, result.output, observation.tests(), settings.timeout_seconds)
+        return observation.result(code, result.output, settings.timeout_seconds)
 
     def _announced(self, label: str, phase: str, command: str) -> AbstractContextManager[None]:
         text = f"{label}: running {phase} `{shortened(command, SHOWN_CHARS)}`"
@@ -253,9 +253,9 @@ def _without_retries(result: CheckResult) -> CheckResult:
     parts = []
     flaky: list[str] = []
     for part in result.parts:
-        last = {test.name: test.status for test in part.tests or () if part.code == 0}
+        last = {test.identity: test.status for test in part.tests or () if part.code == 0}
         failed = (test for test in part.tests or () if test.status is Status.FAILED and not test.is_excused)
-        retried = [test for test in failed if last.get(test.name) is Status.PASSED]
+        retried = [test for test in failed if last.get(test.identity) is Status.PASSED]
         flaky += (test.name for test in retried)
         parts.append(
             replace(part, tests=part.tests and tuple(kept for kept in part.tests if kept not in retried))

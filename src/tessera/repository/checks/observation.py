@@ -22,7 +22,7 @@ import junitparser
 import msgspec
 
 from tessera.repository import transcript, untrusted_files
-from tessera.repository.checks.results import Status, Test
+from tessera.repository.checks.results import PartResult, Status, Test
 from tessera.repository.config import Part
 
 RESULTS_BYTES_MAX: Final = 100_000_000  # of one file
@@ -75,6 +75,10 @@ class Observation:
                 with suppress(OSError):  # it is behind a link
                     name = path.relative_to(self._root) / "tessera_tests.pth"
                     untrusted_files.write(self._root, name, line.encode())
+
+    def result(self, code: int | None, output: str, seconds_max: float) -> PartResult:
+        """Return the result of the command, which has exited with `code`, or timed out if that is None."""
+        return PartResult(self._part, code, output, self.tests(), seconds_max)
 
     def tests(self) -> tuple[Test, ...] | None:
         """Return the tests that have run, or None if no runner has reported any results."""

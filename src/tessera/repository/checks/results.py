@@ -47,6 +47,13 @@ class Test(Struct, frozen=True):
     status: Status
     file: str = ""  # relative to the repository's root, or the runner's directory if it names no file
     is_excused: bool = False  # it was known to fail, so its runner continued as if it had not
+    group: str = ""  # its tox environment, Jest project or JUnit suite
+    number: int = 0  # of the earlier tests with this name and group in the same run of its runner
+
+    @property
+    def identity(self) -> tuple[str, str, int]:
+        """What a retry of this test has in common with it, unlike another test of the same name."""
+        return self.name, self.group, self.number
 
 
 class PartResult(Struct, frozen=True):
