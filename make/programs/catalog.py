@@ -35,6 +35,7 @@ PROGRAMS = {
     "docker-compose": Program("docker-compose", "2.24", conda="docker-compose", standalone=True),
     "git-lfs": Program("git-lfs", "3.0", conda="git-lfs"),
     "gitea": Program("gitea", None, conda="gitea ==1.25.5", standalone=True),
+    "go": Program("go", "1.21", "version", conda="go-nocgo 1.26.*"),
     "jq": Program("jq", "1.6", conda="jq"),
     "less": Program("less", conda="less"),
     "lsof": Program("lsof", conda="lsof"),
