@@ -51,12 +51,14 @@ def run(
     """
     settings = agreed_settings.approved(records).settings
     last = current_verification(records, settings)
+    earlier = last
     if again or (_is_needed(settings, checkout) and (last is None or _is_outdated(last, checkout))):
         last = _verify(records, checkout, settings, runtime, waits=again or accepts, is_attended=asks)
     elif last and not last.is_clean:
         _show(last.describe())
     if last is None or last.is_clean:
         return last is not None or not again  # only a requested run fails for lack of an outcome
+    last = _note_shown(records, last, None if again else earlier)
     state_path = state_directory.find(checkout)
     assert state_path is not None
     hosts = ", ".join(last.hosts)
@@ -80,7 +82,26 @@ def show(records: Records) -> None:
 def _is_outdated(last: Verification, checkout: Checkout) -> bool:
     """Return True if the failure that `last` has found may have been fixed since."""
     has_moved = checkout.git.resolve(HEADS + last.target) != last.commit
-    return has_moved and bool(last.failing or last.obstacle)
+    return bool(last.failing or last.obstacle) and (has_moved or last.was_shown)
+
+
+def _note_shown(records: Records, last: Verification, earlier: Verification | None) -> Verification:
+    """Store that the user has seen `last`. Their `earlier` answers about the same outcome still hold."""
+    shown = replace(last, was_shown=True)
+    if earlier and _outcome(earlier) == _outcome(last):
+        shown = replace(
+            shown,
+            comparison=earlier.comparison,
+            only_in_worktree=earlier.only_in_worktree,
+            goes_ahead=earlier.goes_ahead,
+        )
+    if records.verification() == last:
+        records.save(shown)
+    return shown
+
+
+def _outcome(verification: Verification) -> tuple[object, ...]:
+    return verification.commit, verification.findings, bool(verification.obstacle)
 
 
 def _is_needed(settings: TeamConfig, checkout: Checkout) -> bool:

@@ -197,6 +197,7 @@ class Verification(msgspec.Struct, frozen=True):
     has_failed_setup: bool = False
     has_failed_hook: bool = False
     goes_ahead: bool = False  # the user lets changes start despite the obstacle
+    was_shown: bool = False  # by `tessera team`
 
     @property
     def holds_changes(self) -> bool:
