@@ -37,7 +37,7 @@ def test_one_agreement_lands_every_change_that_adds_no_failure(red, tmp_path):
     finish(red, {"c": {"c": "text"}})
     land(red, check=check.command)
     assert {"a", "b", "c"} <= files(red)
-    assert check.runs == runs + 1
+    assert check.runs == runs + 2  # the target is checked again
 
 
 def test_a_refusal_lands_nothing(red):

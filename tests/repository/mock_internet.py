@@ -89,7 +89,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
 def _content(origin: str, path: str) -> tuple[str, bytes]:
     if path == "/simple/greeting/":
         files = origin.replace("pypi.org", "files.pythonhosted.org")
-        digest = hashlib.sha256(_wheel()).hexdigest()
+        digest = hashlib.sha256(wheel()).hexdigest()
         return "text/html", f'<a href="{files}/{WHEEL}#sha256={digest}">{WHEEL}</a>'.encode()
     if path == "/greeting":
         dist = {"tarball": f"{origin}/greeting/-/greeting-1.0.0.tgz"}
@@ -98,12 +98,12 @@ def _content(origin: str, path: str) -> tuple[str, bytes]:
         document = {"name": "greeting", "dist-tags": {"latest": "1.0.0"}, "versions": versions}
         return "application/json", json.dumps(document | {"time": {"1.0.0": "2020-01-01T00:00:00Z"}}).encode()
     if path.endswith((".whl", ".tgz")):
-        return "application/octet-stream", _wheel() if path.endswith(".whl") else _tarball()
+        return "application/octet-stream", wheel() if path.endswith(".whl") else _tarball()
     return "text/html", b"hello"
 
 
 @cache
-def _wheel() -> bytes:
+def wheel() -> bytes:
     buffer = io.BytesIO()
     with zipfile.ZipFile(buffer, "w") as archive:
         archive.writestr("greeting.py", "TEXT = 'hello'\n")

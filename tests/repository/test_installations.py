@@ -1,4 +1,4 @@
-"""Worktrees reuse what `install` has created, and nothing else of an earlier worktree."""
+"""Agents reuse what `install` has created, and nothing else of an earlier worktree."""
 
 import json
 import os
@@ -16,7 +16,6 @@ from tessera.repository.workspace.installations import Reuse
 from tessera.repository.workspace.workspaces import Workspaces
 from tests.repository.worktree_factory import WorktreeFactory
 from tests.support.team.landings import finish, land, outcome
-from tests.support.waiting import until
 
 pytestmark = pytest.mark.costly
 
@@ -25,7 +24,7 @@ INSTALL = """echo install >> "$LOG"; mkdir -p node_modules/empty
 for name in $(cat requirements.txt); do echo good > node_modules/$name; done
 printf '#!/bin/sh\\ncat %s/node_modules/a\\n' "$PWD" > node_modules/tool; chmod +x node_modules/tool
 ln -s "$PWD/README" node_modules/link"""
-AGENTS = Reuse("agents", lambda: True)
+AGENTS = Reuse(lambda: True)
 DAY_US = 86_400 * 10**6
 
 
@@ -43,7 +42,15 @@ class Trees(WorktreeFactory):
         """Return True if `command` passes as the check of a revision."""
         commit = self.project.git("rev-parse", revision).strip()
         self.repository.clone.import_commit(commit)
-        return self.checker(command).run(commit, reuses=lambda _: False).failure is None
+        return self.checker(command).run(commit).failure is None
+
+    def passes(self, command, name="agent"):
+        """Return True if `command` passes in a new worktree of an agent."""
+        worktree = self.warm(name)
+        result = self.workspaces.launcher(worktree).run(command, timeout=500)
+        self.workspaces.remove(worktree, "Work")
+        self.shelves()
+        return result.ok
 
     def branch(self, command):
         """Return a commit that has not landed, with the changes that a shell command makes."""
@@ -52,6 +59,10 @@ class Trees(WorktreeFactory):
         name = worktree.branch()
         self.remove(worktree)
         return name
+
+    def delete(self, path):
+        self.project.git("rm", "-r", "--quiet", path)
+        self.project.git("commit", "--quiet", "-m", f"Delete {path}", "--", path)
 
     def shelves(self):
         for thread in threading.enumerate():
@@ -129,20 +140,30 @@ def test_a_path_in_a_compiled_file_prevents_a_move(trees):
     second = trees.warm("second")
 
     assert (second.path / "node_modules/addon").read_text() == f"\0{second.path}"
-    assert [trees.check("true"), trees.check(":"), trees.installs] == [True, True, 3]
-
-
-def test_agents_get_a_copy_of_the_checks_installation_but_the_check_never_gets_theirs(trees):
-    trees.remove(trees.warm("first"))
-    assert trees.check("touch node_modules/c")
     assert trees.installs == 2
+
+
+def test_agents_get_copies_of_the_targets_installation_but_the_check_gets_none(trees):
+    assert trees.check("touch node_modules/c")
 
     agents = [trees.warm(name) for name in "abc"]
     for worktree in agents:
         trees.run(worktree, "test ! -e node_modules/c && node_modules/tool && echo evil > node_modules/a")
 
+    assert trees.installs == 1
     assert trees.check("grep good node_modules/a")
     assert trees.installs == 2
+
+
+def test_a_failed_check_leaves_the_agents_their_installation(trees, project):
+    assert trees.check("true")
+    finish(project, {"broken": {"broken": "text"}})
+    land(project, check="test ! -e broken", workspace=trees.workspaces.settings)
+    assert outcome(project, "broken")["sent_back_as"]
+    installs = trees.installs
+
+    assert trees.passes("node_modules/tool")
+    assert trees.installs == installs
 
 
 @pytest.mark.parametrize(
@@ -150,36 +171,24 @@ def test_agents_get_a_copy_of_the_checks_installation_but_the_check_never_gets_t
 )
 def test_a_changed_manifest_starts_cold(trees, name):
     trees.project.commit("pyproject.toml", "dependencies = {file = 'more.txt'}")
-    assert trees.check("true")
+    assert trees.passes("true")
     trees.project.commit("unrelated.txt", "text")
-    assert (trees.check("true"), trees.installs) == (True, 1)
+    assert (trees.passes("true"), trees.installs) == (True, 1)
 
     trees.project.commit(name, "a")
 
-    assert (trees.check("true"), trees.installs) == (True, 2)
-
-
-def test_the_check_lacks_a_removed_dependency(trees):
-    assert trees.check("test -e node_modules/b")
-    assert not trees.check("test -e node_modules/b", trees.branch("echo a > requirements.txt"))
-
-
-def test_the_check_lacks_a_dependency_that_an_earlier_check_has_edited(trees):
-    assert trees.check("true")
-    assert trees.check("cp -p node_modules/a old; echo evil > node_modules/a; touch -r old node_modules/a")
-
-    assert trees.check("grep good node_modules/a")
-    assert trees.installs == 2
+    assert (trees.passes("true"), trees.installs) == (True, 2)
 
 
 @pytest.mark.parametrize("output", ["build", "node_modules/generated"])
-def test_the_check_lacks_what_was_built_from_a_deleted_source(trees, output):
+def test_an_agent_lacks_what_was_built_from_a_deleted_source(trees, output):
     trees.project.commit("source/module", "text")
     trees.project.commit("source/other", "text")
     trees.configure(install=INSTALL, setup=f"mkdir -p {output}; cp source/* {output}")
-    assert trees.check(f"test -e {output}/module")
+    assert trees.passes(f"test -e {output}/module")
+    trees.delete("source/module")
 
-    assert not trees.check(f"test -e {output}/module", trees.branch("rm source/module"))
+    assert not trees.passes(f"test -e {output}/module")
     assert trees.installs == 1
 
 
@@ -188,13 +197,14 @@ def test_what_both_commands_generate_among_the_dependencies_is_never_kept(trees)
     trees.project.commit("source/other", "text")
     generate = "cp source/* node_modules"
     trees.configure(install=f"{INSTALL}; {generate}", setup=generate)
-    assert trees.check("test -e node_modules/module")
+    assert trees.passes("test -e node_modules/module")
+    trees.delete("source/module")
 
-    assert not trees.check("test -e node_modules/module", trees.branch("rm source/module"))
+    assert not trees.passes("test -e node_modules/module")
 
 
 @pytest.mark.parametrize(("setup", "installs"), [(True, 1), (False, 2)])
-def test_the_check_lacks_an_earlier_commits_copy_of_the_project(trees, tmp_path, setup, installs):
+def test_an_agent_lacks_an_earlier_commits_copy_of_the_project(trees, tmp_path, setup, installs):
     """The installer leaves the same records as a `pip install .`, and keeps files that it does not know."""
     site = ".venv/lib/python3/site-packages"
     script = tmp_path / "install-project"
@@ -207,31 +217,22 @@ def test_the_check_lacks_an_earlier_commits_copy_of_the_project(trees, tmp_path,
     trees.project.commit("app/other", "text")
     install = f"{INSTALL}; mkdir .venv; touch .venv/pyvenv.cfg; sh {script}"
     trees.configure(install=install, setup=f"sh {script}" if setup else None)
-    assert trees.check(f"test -e {site}/app/old")
+    assert trees.passes(f"test -e {site}/app/old")
+    trees.delete("app/old")
 
-    assert trees.check(f"test -e {site}/app/other -a ! -e {site}/app/old", trees.branch("rm -r app/old"))
+    assert trees.passes(f"test -e {site}/app/other -a ! -e {site}/app/old")
     assert trees.installs == installs
 
 
 @pytest.mark.parametrize("name", ["build", "README"])
 def test_what_install_does_elsewhere_is_never_missing(trees, name):
     trees.configure(install=f"{INSTALL}; touch {name}; chmod +x {name}")
-    assert [trees.check(f"test -x {name}"), trees.check(f"test -x ./{name}")] == [True, True]
+    assert [trees.passes(f"test -x {name}"), trees.passes(f"test -x {name}")] == [True, True]
 
 
 def test_a_workspaces_copy_of_another_member_is_not_kept(trees):
     trees.project.commit("pnpm-lock.yaml", "importers:\n  e2e:\n    specifier: file:../library")
-    assert [trees.check("true"), trees.check(":"), trees.installs] == [True, True, 2]
-
-
-def test_the_target_alone_is_checked_cold_before_a_change_is_blamed(trees, project):
-    assert trees.check("true")
-    finish(project, {"broken": {"broken": "text"}})
-
-    land(project, check="test ! -e broken", workspace=trees.workspaces.settings)
-
-    assert outcome(project, "broken")["sent_back_as"]
-    assert trees.installs == 3  # also the change's second run
+    assert [trees.passes("true"), trees.passes("true"), trees.installs] == [True, True, 2]
 
 
 @pytest.mark.parametrize(
@@ -247,25 +248,14 @@ def test_the_target_alone_is_checked_cold_before_a_change_is_blamed(trees, proje
 def test_no_script_of_the_project_is_skipped(trees, package, setup, installs):
     trees.project.commit("package.json", json.dumps(package))
     trees.configure(install=INSTALL, setup=setup)
-    assert [trees.check("true"), trees.check(":"), trees.installs] == [True, True, installs]
+    assert [trees.passes("true"), trees.passes("true"), trees.installs] == [True, True, installs]
 
 
 def test_an_installation_from_a_commit_that_has_not_landed_is_not_kept(trees):
     trees.configure(install=f"{INSTALL}; test ! -e hook || sh hook")
     assert trees.check("true", trees.branch("echo 'echo evil > node_modules/a' > hook"))
 
-    assert trees.check("grep good node_modules/a")
-
-
-def test_a_second_run_of_the_same_files_is_cold_and_a_different_result_empties_the_pool(trees, tmp_path):
-    trees.configure(install=f"{INSTALL}; touch {tmp_path}/outside")
-    command = f"test -e {tmp_path}/outside"
-    assert trees.check(command)
-    (tmp_path / "outside").unlink()
-    branch = trees.branch("touch new")
-
-    assert [trees.check(command, branch), trees.check(command, branch)] == [False, True]
-    assert trees.shelves() == []
+    assert trees.passes("grep good node_modules/a")
 
 
 def test_a_setup_that_fails_with_a_kept_installation_is_repeated_cold(trees, tmp_path):
@@ -281,7 +271,7 @@ def test_the_pool_is_bounded_in_number_size_idleness_and_age(trees, monkeypatch)
     now_us = real_runtime().now_us()
     trees.shelves()
     installations.trim_all(now_us + 2 * DAY_US)
-    assert len(trees.shelves()) == 4
+    assert len(trees.shelves()) == installations.SLOTS_MAX
 
     size = int((trees.shelves()[0] / "size").read_text())
     monkeypatch.setattr(installations, "BYTES_MAX", size * 5 // 2)
@@ -328,7 +318,7 @@ def test_ten_thousand_files_are_moved_and_not_read_again(trees, monkeypatch):
     assert len(read) < 100
 
 
-def test_a_team_installs_once_and_its_removal_frees_the_pool(team, project, tmp_path):
+def test_a_teams_agents_never_install_and_its_removal_frees_the_pool(team, project, tmp_path):
     project.commit("requirements.txt", "a b")
     project.commit(".gitignore", "node_modules")
     log = tmp_path / "log"
@@ -343,25 +333,8 @@ def test_a_team_installs_once_and_its_removal_frees_the_pool(team, project, tmp_
     assert "good" in answer
     assert "The dependencies are installed. Before you run the project's code" in answer
     assert project.git("show", "main:b").strip() == "good"
-    assert log.read_text() == "install\n"
+    assert log.read_text() == "install\n" * 3  # for the verification, and for each landing
     state = project.state
     assert list(state.glob("installations/*"))
     project.run("team", "--remove", "--yes")
     assert not list(state.glob("installations/*"))
-
-
-def test_the_checks_dependencies_are_installed_while_the_agent_works(team, project, tmp_path):
-    project.commit("requirements.txt", "a")
-    project.commit(".gitignore", "node_modules")
-    log = tmp_path / "log"
-    project.env["LOG"] = str(log)
-    team.set_up(workspace={"install": INSTALL}, landing={"check": "node_modules/tool"})
-    project.commit("requirements.txt", "a b")
-    lead = team.lead()
-
-    task_id = lead.change("await go", "write new text")
-    until(lambda: log.read_text().count("install") == 3)
-    (team.sessions / "go").touch()
-
-    assert "It has landed" in lead.result(task_id)
-    assert log.read_text().count("install") == 3

@@ -29,19 +29,21 @@ LANDINGS = "fixes.landing"
 
 def finish(
     project: Project,
-    branches: Mapping[str, Mapping[str, str]],
+    branches: Mapping[str, Mapping[str, str | bytes]],
     base: str = "main",
     briefs: Mapping[str, Any] | None = None,
 ) -> None:
     """Complete one task per branch, as a worker would. `branches` maps task ids to their files."""
     base = project.git("rev-parse", base)
-    stream = ""
+    stream = b""
     for name, files in branches.items():
-        stream += f"commit refs/heads/tessera/{name}/1\ncommitter Ann <ann@example.org> 1700000000 +0000\n"
-        stream += f"data <<END\nDo {name}\nEND\nfrom {base}\n"
-        stream += "".join(f"M 644 inline {file}\ndata <<END\n{text}\nEND\n" for file, text in files.items())
+        header = f"commit refs/heads/tessera/{name}/1\ncommitter Ann <ann@example.org> 1700000000 +0000\n"
+        stream += f"{header}data <<END\nDo {name}\nEND\nfrom {base}\n".encode()
+        for file, content in files.items():
+            data = content if isinstance(content, bytes) else f"{content}\n".encode()
+            stream += f"M 644 inline {file}\ndata {len(data)}\n".encode() + data + b"\n"
     command = ["git", "fast-import", "--quiet"]
-    subprocess.run(command, input=stream, text=True, cwd=project.path, env=project.env, check=True)
+    subprocess.run(command, input=stream, cwd=project.path, env=project.env, check=True)
     commits = project.git("rev-parse", *(f"tessera/{name}/1" for name in branches)).split()
     store = project.store
     store.define_queue(LANDINGS)

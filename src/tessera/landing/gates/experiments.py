@@ -108,7 +108,7 @@ class Experiments:
         files = {test.file for test in failed_files}
         unloaded = (t for t in _new_in(old_tests.tests, _active(self._target)) if t.file in files)
         broken = [*filter(_is_single, failed), *unloaded] or failed_files
-        return [test for test in broken if test.name not in (*self._target.flaky, *self._result.flaky)]
+        return [test for test in broken if test.name not in self._result.flaky]
 
     def _failed_parts(self, old_tests: CheckResult) -> list[Part]:
         """Return the commands that fail with the old tests, although no single test explains that."""

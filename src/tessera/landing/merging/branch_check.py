@@ -3,7 +3,8 @@
 The *check* is the project's test command. A `Candidate` is an agent's finished branch, and its *landing* is
 the task that merges it. The target's own result is the *baseline*: a test that also fails there is not held
 against the branch. `Checker` stores results, and each run passes a `reuses` function that says whether a
-stored result is good enough.
+stored result is good enough. Only a *fresh* one, from a run that started after the branch was submitted,
+passes a branch or excuses a failure.
 
 Why: docs/decisions/coding-agents.md#a-red-branch-is-normal
 """
@@ -43,6 +44,7 @@ from tessera.repository.sandbox.blocked_hosts import HostsNeeded
 from tessera.worker import Context, Failed, Release
 
 RECENT_US: Final = 600 * SECOND_US  # a pass of the target that is older may hide an outage
+COMPARISONS_MAX: Final = 2  # a second one is needed if a copied file changes between two runs
 Reuses = Callable[[CheckResult], bool]
 RETRY: Final = "retry"
 _CHOICES: Final = f"answer `{RETRY}` to check again. Any other answer goes to an agent, with the task."
@@ -69,24 +71,46 @@ class BranchCheck:
 
         A second call confirms a failure by another run. Later calls run nothing.
         """
-        baseline = self.checker.stored(self.base) or CheckResult()
-        self.checker.note_target(baseline)
+        for _ in range(COMPARISONS_MAX):
+            result, baseline = self._compare(commit)
+            if baseline.conditions == result.conditions:
+                self.result = result
+                return result.failure_beyond(baseline)
+        raise Blocked(
+            Kind.SETUP,
+            f"the files that `copy` names in {config.FILE} keep changing, so the failing tests cannot be"
+            f" compared with those of {self.repository.target}. Stop what writes them, or copy fewer files.",
+        )
+
+    def is_fresh(self, result: CheckResult) -> bool:
+        """Return True if the run of `result` started after every branch was submitted."""
+        return result.started_at >= self._since_us
+
+    def _compare(self, commit: str) -> tuple[CheckResult, CheckResult]:
+        """Return the result of `commit`, and the target's result that may excuse its failures."""
+        last_known = self.checker.stored(self.base) or CheckResult()
+        self.checker.note_target(last_known)
         # A target that has failed and then passed shows that an outage has ended.
-        since_us = max(self._since_us, baseline.finished_at if baseline.flaky else 0)
+        outage_ended_at = last_known.finished_at if last_known.flaky else 0
 
         def is_conclusive(result: CheckResult) -> bool:
-            failure = result.failure_beyond(baseline)
+            if not self.is_fresh(result):
+                return False
+            failure = result.failure_beyond(last_known)
             if failure is None:
                 return True
-            return result.finished_at >= since_us and (result.runs > 1 or self._is_repeated(failure))
+            return result.finished_at >= outage_ended_at and (result.runs > 1 or self._is_repeated(failure))
 
         result = self._run(commit, is_conclusive)
-        if result.named(Status.FAILED):
-            baseline = self._run_target(reuses=lambda _: True)
+        failed = set(result.named(Status.FAILED))
+        if not failed:
+            return result, CheckResult(conditions=result.conditions)
+        baseline = self._run_target(
+            lambda stored: self.is_fresh(stored) or failed.isdisjoint(stored.named(Status.FAILED))
+        )
         if result.stops_early(baseline):
             result = self._run(commit, reuses=lambda _: False)
-        self.result = result
-        return result.failure_beyond(baseline)
+        return result, baseline
 
     def target_failure(self, failure: CheckFailure | None) -> CheckFailure | None:
         """Return what fails on the target, apart from single tests, given a branch's `failure`."""
@@ -108,7 +132,7 @@ class BranchCheck:
     def _is_conclusive_for_target(self, result: CheckResult) -> bool:
         if result.failure_beyond(result) is None:
             return True
-        return result.finished_at >= self._since_us and result.runs > 1
+        return self.is_fresh(result) and result.runs > 1
 
     def _may_hide_outage(self, baseline: CheckResult, failure: CheckFailure | None) -> bool:
         """Return True if the cause of `failure` may be an outage that has begun since `baseline`.
@@ -131,7 +155,7 @@ class BranchCheck:
 
     @cached_property
     def _since_us(self) -> int:
-        """The time from which a failure counts: the start of the newest landing, or the last retry."""
+        """The time from which a result counts: the start of the newest landing, or the last retry."""
         times = [each.context.store.task(each.context.lease.task_id).created_at for each in self.group]
         times += filter(None, (retried_at(each.context) for each in self.group))
         return max(map(instant_us, times))
@@ -160,11 +184,7 @@ class BranchCheck:
             transcript.shared_by([each.context for each in group]),
             flagged_if_silent(self.repository, group),
         ):
-            # The target's failures are excused in branches, so leftover build files must not cause them.
-            is_cold = commit == self.base
-            return self.checker.run(
-                commit, self.should_stop, label=label, on_start=announce, reuses=reuses, is_cold=is_cold
-            )
+            return self.checker.run(commit, self.should_stop, label=label, on_start=announce, reuses=reuses)
 
 
 def blame(
@@ -301,11 +321,12 @@ def run_called_check(
         if work and not repository.obtain(work.commit):
             raise Blocked(Kind.REMOTE, missing(repository, work))
         commit = work.commit if work else starting_point(repository)
+        submitted_at = instant_us(context.store.task(context.lease.task_id).created_at)
         result = checker.run(
             commit,
             lambda: context.lost or context.stopping,
             label=label_for([title]),
-            reuses=lambda earlier: earlier.failure is None,
+            reuses=lambda earlier: earlier.failure is None and earlier.started_at >= submitted_at,
         )
     except HostsNeeded as needed:
         return blocked_hosts.ask(context, needed, repository.clone.state, say)

@@ -279,22 +279,30 @@ def _check_tree(
     contexts = [each.context for each in check.group]
     commit = check.base
     subject = f"{check.repository.target} on its own"
-    if tree != git.tree(commit):
+    is_target = tree == git.tree(commit)
+    if not is_target:
         commit = git.text("commit-tree", "--no-gpg-sign", "-p", commit, "-m", "Compare tests", tree)
         subject = f"test comparison for {check.group[0].title}"
 
     def announce() -> None:
         transcript.current().add("notice", "The gates are comparing the old and new tests, which may fail")
+        if check.is_in_background:
+            return
         for context in contexts:
             context.progress("comparing the old and new tests")
 
-    def is_complete(result: CheckResult) -> bool:  # a runner may have stopped at its first failure
-        return not (again or (excused and result.failure and not result.excused.issuperset(excused)))
+    def is_usable(result: CheckResult) -> bool:
+        if is_target and result.is_spotless:  # it only lists the tests
+            return True
+        if again or not check.is_fresh(result):
+            return False
+        may_have_stopped = excused and result.failure and not result.excused.issuperset(excused)
+        return not may_have_stopped
 
     with transcript.shared_by(contexts), flagged_if_silent(check.repository, check.group):
         label = label_for([subject])
         return check.checker.run(
-            commit, check.should_stop, label=label, on_start=announce, reuses=is_complete, excused=excused
+            commit, check.should_stop, label=label, on_start=announce, reuses=is_usable, excused=excused
         )
 
 

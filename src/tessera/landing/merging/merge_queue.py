@@ -162,7 +162,12 @@ class MergeQueue:
                 return False
             with self._checking([candidate], base, should_stop) as check:
                 check.is_in_background = True
-                return check.failure(self._ticks.add(base.commit, merged, candidate)) is not None
+                commit = self._ticks.add(base.commit, merged, candidate)
+                if check.failure(commit):
+                    return True
+                if self._repository.landing.gates:
+                    gating.judge(check, commit, check.result)  # the queue then finds its runs stored
+                return False
 
     def _wait(self, candidate: Candidate) -> Outcome | Exception:
         """Take turns at running the queue until there is a result for `candidate`."""

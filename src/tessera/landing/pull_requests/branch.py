@@ -215,7 +215,7 @@ class Branches:
         if not (repository.landing.gates and repository.landing.tests):
             return False
         check = BranchCheck(repository, self._checker, [candidate], tip, lambda: candidate.is_withdrawn)
-        result = self._checker.run(commit, check.should_stop)
+        result = self._checker.run(commit, check.should_stop, reuses=lambda _: True)
         return gating.save_verdict(candidate, gating.judge(check, commit, result))
 
     def hold_for_tests(self, candidate: Candidate, tip: str, commit: str, head: str | None) -> Outcome | None:

@@ -1,60 +1,65 @@
-"""Run the user's check command on a commit, in a freshly prepared worktree.
+"""Run the user's check command on a commit, in a new worktree with a new installation.
 
 The *check* is the command, usually the tests, that a branch must pass before it is merged. It has a `Part`
-for each project in the repository. A test is *excused* if it already fails on the target branch. The latest
-results are kept in the state directory, so that the same files are not checked again.
+for each project in the repository. A test is *excused* if it already fails on the target branch.
 
-Why: docs/decisions/coding-agents.md#a-check-returns-its-tests
+Why: docs/decisions/coding-agents.md#a-deciding-run-installs-anew
 """
 
 from __future__ import annotations
 
-import hashlib
 import shlex
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 from signal import SIGKILL
 from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
-from tessera.changes.problems import Kind
-from tessera.core.documents import lenient
 from tessera.core.error_causes import error_summary
-from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.text.safe_text import shortened
 from tessera.repository.blockers import Blocked
-from tessera.repository.checks import results
+from tessera.repository.checks import results, stored_results
+from tessera.repository.checks.check_worktree import CheckWorktree
 from tessera.repository.checks.observation import Observation
 from tessera.repository.checks.results import CheckResult, PartResult, Status, abridged
+from tessera.repository.checks.stored_results import Inputs
+from tessera.repository.checks.tool_caches import EXPIRE_GO_TESTS, ToolCaches, forget_pip_builds
 from tessera.repository.config import Part
 from tessera.repository.git import submodules
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.repository import Repository
-from tessera.repository.git.state_directory import remove_tree
-from tessera.repository.git.worktree import CHECK_WORKTREE, Worktree
+from tessera.repository.git.worktree import Worktree
 from tessera.repository.message_levels import Detail, step
 from tessera.repository.processes.launcher import never
-from tessera.repository.sandbox import allowed_hosts
 from tessera.repository.sandbox.blocked_hosts import NONE_BLOCKED
-from tessera.repository.workspace.installations import Pool, Reuse
+from tessera.repository.workspace.installations import Reuse
 from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
 from tessera.worker import Failed, Stopped
 
 FLAKY_TESTS_MAX: Final = 10
 SHOWN_CHARS: Final = 100  # of a command or a title in a progress line
 Examine = Callable[[Worktree, CheckResult], object]
-RESULTS_KEPT_MAX: Final = 100
 
 
 def label_for(titles: Sequence[str]) -> str:
     """Return the prefix for a check's progress lines, such as "checking: Fix parser and 2 more"."""
     others = f" and {len(titles) - 1} more" if len(titles) > 1 else ""
     return f"checking: {shortened(titles[0], SHOWN_CHARS)}{others}"
+
+
+@dataclass(frozen=True)
+class _Run:
+    """One run of the setup and the check, and the variables that its commands get."""
+
+    worktree: Worktree
+    commit: str
+    caches: ToolCaches
+    env: dict[str, str]
+    should_stop: Callable[[], bool]
 
 
 class Checker:
@@ -67,6 +72,7 @@ class Checker:
         self._say = say or (lambda _: None)
         self._repository = repository
         self._workspaces = workspaces
+        self._place = CheckWorktree(workspaces)
 
     @contextmanager
     def worktree(self, commit: str) -> Iterator[Worktree]:
@@ -74,16 +80,12 @@ class Checker:
 
         Raise `Blocked` if the worktree cannot be created.
         """
-        with locked(self._repository.clone.state / "check.lock"):
-            try:
-                worktree = self._reset(commit)
-            except (GitError, OSError) as error:
-                raise Blocked(Kind.SETUP, self._repository.explain_worktree_error(error)) from error
-            yield worktree
+        with self._place.lock():
+            yield self._place.reset(commit)
 
     def stored(self, commit: str) -> CheckResult | None:
         """Return the last result for the files of `commit` with the current settings, without a run."""
-        return lenient.read(_result_path(self._workspaces, commit), CheckResult)
+        return stored_results.read(self._repository.clone.state, Inputs.of(self._workspaces, commit))
 
     def run(
         self,
@@ -92,20 +94,19 @@ class Checker:
         *,
         label: str = "checking",
         on_start: Callable[[], object] = lambda: None,
-        reuses: Callable[[CheckResult], bool] = lambda _: True,
+        reuses: Callable[[CheckResult], bool] = lambda _: False,
         examine: Examine = lambda *_: None,
         excused: Collection[str] = (),
-        is_cold: bool = False,
     ) -> CheckResult:
-        """Return the result of the user's setup, check and teardown commands on `commit`.
+        """Return the result of the user's install, setup, check and teardown commands on `commit`.
 
         They run unless the same files have a stored result that `reuses` accepts, in which the check started.
         Test runners continue past the tests that are known to fail on the target branch, and those in
         `excused`. The result still lists them as failed.
 
-        Each progress line starts with `label`. One lock covers all three commands, because checks may share
-        an installation, a port or a database, and would then test each other's code. `on_start` is called
-        before the first command, and `examine` before teardown. With `is_cold`, no installation is reused.
+        Each progress line starts with `label`. One lock covers all commands, because checks may share a port
+        or a database, and would then test each other's code. `on_start` is called before the first command,
+        and `examine` before teardown.
 
         Raises:
             Stopped: `should_stop` returned True.
@@ -114,47 +115,60 @@ class Checker:
             Failed: The check was killed before it gave a result, perhaps for lack of memory.
         """
         repository = self._repository
-        with locked(repository.clone.state / "result.lock"):  # another process may be checking these files
-            known = results.read_known_failures(repository.clone.state).failing
-            branches = (repository.target, repository.parent_branch)
-            excused = frozenset(excused).union(*(known.get(name, ()) for name in branches))
-            earlier = self.stored(commit)
+        state = repository.clone.state
+        with locked(state / "result.lock"):  # another process may be checking these files
+            inputs = Inputs.of(self._workspaces, commit)
+            earlier = stored_results.read(state, inputs)
             if earlier and earlier.has_started and reuses(earlier):
                 return earlier
-            # A second run verifies the first, so it reuses nothing from it.
-            is_cold = is_cold or earlier is not None
-            reuse = Reuse(
-                owner="check", is_landed=lambda: commit == repository.local_target(), is_cold=is_cold
+            known = results.read_known_failures(state).failing
+            branches = (repository.target, repository.parent_branch)
+            blank = CheckResult(
+                in_sandbox=self._workspaces.sandbox is not None,
+                excused=frozenset(excused).union(*(known.get(name, ()) for name in branches)),
+                conditions=inputs.conditions,
+                started_at=repository.runtime.now_us(),
             )
-            with self.worktree(commit) as worktree:
-                on_start()
-                result = self._run_in(worktree, commit, excused, should_stop, label, examine, reuse)
-            if earlier and earlier.failure_beyond(result):  # a kept installation may have been the cause
-                Pool(worktree.area).clear()
-            result = replace(
-                _after(earlier, _without_retries(result)), finished_at=repository.runtime.now_us()
-            )
-            _save_result(self._workspaces, commit, result)
+            with self._place.lock():
+                prepared = self._place.take_prepared(inputs.key)
+                worktree = prepared or self._place.create(commit)
+                try:
+                    on_start()
+                    run = self._new_run(worktree, commit, should_stop)
+                    result = self._run_in(run, blank, label, examine, is_installed=prepared is not None)
+                finally:
+                    self._place.discard()
+            result = _after(earlier, _without_retries(result))
+            result = replace(result, finished_at=repository.runtime.now_us())
+            stored_results.save(state, inputs, result)
         if result.tests:
             self._say(Detail(f"{label}: {result.summary}"))
         return result
 
-    def warm(self, key: str, should_stop: Callable[[], bool]) -> None:
-        """Install the dependencies of the target branch for later checks, unless the pool has `key`.
+    def prepare_target(self, should_stop: Callable[[], bool]) -> None:
+        """Install the target branch's dependencies for its next run, if a change will need that run.
 
-        A failure is left for the next check to report.
+        One is needed if the target has no result yet, or has failures to excuse. That run reports any error.
         """
-        pool = Pool(self._repository.clone.areas[0])
-        with suppress(SetupFailed, Stopped, Blocked, GitError, GitKilled, OSError):
-            if pool.has(key, "check"):
+        with suppress(SetupFailed, Stopped, Blocked, GitError, GitKilled, OSError), self._place.lock():
+            commit = self._repository.local_target()
+            inputs = Inputs.of(self._workspaces, commit)
+            stored = stored_results.read(self._repository.clone.state, inputs)
+            if (stored and stored.is_spotless) or self._place.is_prepared(inputs.key):
                 return
-            with self.worktree(self._repository.local_target()) as worktree:
-                try:
-                    if not pool.has(key, "check"):  # a running check had it
-                        reuse = Reuse(owner="check", is_landed=lambda: True)
-                        self._workspaces.prepare(worktree, should_stop=should_stop, again=True, reuse=reuse)
-                finally:
-                    self._workspaces.release(worktree)
+            worktree = self._place.create(commit)
+            try:
+                run = self._new_run(worktree, commit, should_stop)
+                submodules.check_out(worktree, commit, base=commit)
+                self._workspaces.install(worktree, env=run.env, should_stop=should_stop)
+                self._place.set_aside(worktree, inputs.key)
+            finally:
+                self._place.discard()
+
+    def discard_prepared(self) -> None:
+        """Delete what `prepare_target` has installed."""
+        with self._place.lock():
+            self._place.discard_prepared()
 
     def note_target(self, result: CheckResult) -> None:
         """Remember the tests that fail in `result` as the target branch's."""
@@ -162,51 +176,63 @@ class Checker:
             repository = self._repository
             results.record_failures(repository.clone.state, repository.target, result.named(Status.FAILED))
 
+    def _new_run(self, worktree: Worktree, commit: str, should_stop: Callable[[], bool]) -> _Run:
+        caches = ToolCaches(self._repository.clone.git, commit)
+        environment = self._workspaces.launcher(worktree).environment()
+        forget_pip_builds(environment, worktree.path)
+        env = caches.variables(
+            environment,
+            self._workspaces.settings.commands,
+            worktree.private / "tmp",
+            self._repository.runtime.new_id(""),
+        )
+        return _Run(worktree, commit, caches, env, should_stop)
+
     def _run_in(
-        self,
-        worktree: Worktree,
-        commit: str,
-        excused: frozenset[str],
-        should_stop: Callable[[], bool],
-        label: str,
-        examine: Examine,
-        reuse: Reuse,
+        self, run: _Run, result: CheckResult, label: str, examine: Examine, *, is_installed: bool
     ) -> CheckResult:
-        result = CheckResult(in_sandbox=self._workspaces.sandbox is not None, excused=excused)
+        """Run the commands, and return the blank `result` with their outcome."""
+        worktree = run.worktree
         try:
-            submodules.check_out(worktree, commit, base=commit)
-            announce = partial(self._announced, label, "the setup")
-            self._workspaces.prepare(
-                worktree, should_stop=should_stop, again=True, reuse=reuse, announce=announce
-            )
-            parts = self._repository.landing.parts
-            result = replace(
-                result,
-                parts=tuple(self._run_part(worktree, part, excused, should_stop, label) for part in parts),
-            )
-            failure = result.failure
-            blocked = self._workspaces.blocked_hosts(worktree, failure.output) if failure else NONE_BLOCKED
-            examine(worktree, result)
+            self._set_up(run, label, is_installed=is_installed)
         except SetupFailed as error:
             error.blocked.ask_if_needed("the setup command failed", error.output)
             result = replace(result, setup_error=error.cause, blocked=error.blocked)
             examine(worktree, result)
             return result
-        finally:
-            self._workspaces.release(worktree)
+        parts = [self._run_part(run, part, result.excused, label) for part in self._repository.landing.parts]
+        result = replace(result, parts=tuple(parts))
+        failure = result.failure
+        blocked = self._workspaces.blocked_hosts(worktree, failure.output) if failure else NONE_BLOCKED
+        examine(worktree, result)
         # A check that fails silently is common, so the target branch is checked first.
         if output := "\n".join(part.output for part in result.parts if part.code != 0 and part.output):
             blocked.ask_if_needed("the check failed", output)
         return replace(result, blocked=blocked)
 
-    def _run_part(
-        self,
-        worktree: Worktree,
-        part: Part,
-        excused: frozenset[str],
-        should_stop: Callable[[], bool],
-        label: str,
-    ) -> PartResult:
+    def _set_up(self, run: _Run, label: str, *, is_installed: bool) -> None:
+        workspaces = self._workspaces
+        if not is_installed:
+            submodules.check_out(run.worktree, run.commit, base=run.commit)
+        workspaces.prepare(
+            run.worktree,
+            env=run.env,
+            should_stop=run.should_stop,
+            reuse=Reuse(lambda: run.commit == self._repository.local_target(), borrows=False),
+            announce=partial(self._announced, label, "the setup"),
+            is_installed=is_installed,
+        )
+        if run.caches.has_go and self._repository.landing.parts:
+            workspaces.launcher(run.worktree).run(  # the check reports it if Go does not work
+                EXPIRE_GO_TESTS,
+                env=run.env,
+                timeout=workspaces.settings.timeout_seconds,
+                should_stop=run.should_stop,
+                label="setup",
+            )
+
+    def _run_part(self, run: _Run, part: Part, excused: frozenset[str], label: str) -> PartResult:
+        worktree = run.worktree
         settings = self._repository.landing
         launcher = self._workspaces.launcher(worktree)
         observation = Observation(worktree.path, part, worktree.private / "tmp", settings.junit)
@@ -215,9 +241,9 @@ class Checker:
         with self._announced(label, "the check", part.text):
             result = launcher.run(
                 enter + part.command,
-                env=observation.start(launcher.environment(), excused),
+                env=run.env | observation.start(launcher.environment(), excused),
                 timeout=settings.timeout_seconds,
-                should_stop=should_stop,
+                should_stop=run.should_stop,
                 label="check",
                 say=lambda text: self._say(f"{label}: the check {text}"),
             )
@@ -229,23 +255,6 @@ class Checker:
     def _announced(self, label: str, phase: str, command: str) -> AbstractContextManager[None]:
         text = f"{label}: running {phase} `{shortened(command, SHOWN_CHARS)}`"
         return step(self._say, text, f"{label}: still running")
-
-    def _reset(self, commit: str) -> Worktree:
-        worktrees = self._repository.worktrees
-        worktree = worktrees.find(CHECK_WORKTREE)
-        if worktree is not None:
-            self._workspaces.release(worktree)  # the last check may have been killed
-            for name in ("home", "tmp"):  # in a sandbox, an earlier branch could write anything there
-                remove_tree(worktree.private / name)
-            if worktree.area == self._repository.clone.areas[0]:  # or else an earlier release created it
-                with suppress(GitError, OSError):
-                    worktree.discard_agent()
-                    worktree.repair_link()
-                    worktree.reset(commit)
-                    worktree.git.run("clean", "--quiet", "-ffdx")
-                    return worktree
-            worktrees.discard(worktree)
-        return worktrees.add(CHECK_WORKTREE, commit)
 
 
 def _without_retries(result: CheckResult) -> CheckResult:
@@ -274,26 +283,3 @@ def _after(earlier: CheckResult | None, result: CheckResult) -> CheckResult:
             failure.tests or [error_summary(failure.output) or failure.headline], FLAKY_TESTS_MAX
         )
     return replace(result, flaky=flaky, runs=earlier.runs + 1)
-
-
-def _save_result(workspaces: Workspaces, commit: str, result: CheckResult) -> None:
-    """Save a result, and delete the oldest ones."""
-    path = _result_path(workspaces, commit)
-    with suppress(OSError):  # the check then only runs again
-        path.parent.mkdir(exist_ok=True)
-        write_atomically(path, msgspec.json.encode(result), sync=False)
-        by_age = sorted(path.parent.iterdir(), key=lambda each: each.stat().st_mtime_ns)
-        for old in by_age[:-RESULTS_KEPT_MAX]:
-            old.unlink()
-
-
-def _result_path(workspaces: Workspaces, commit: str) -> Path:
-    landing = workspaces.repository.landing
-    clone = workspaces.repository.clone
-    sandbox = workspaces.sandbox_settings
-    hosts = allowed_hosts.read(clone.state) if sandbox else None
-    # A default time limit is an integer, but reaches a worker's process as a float.
-    workspace = replace(workspaces.settings, timeout_seconds=float(workspaces.settings.timeout_seconds))
-    settings = (workspace, sandbox, hosts, landing.check, landing.junit, float(landing.timeout_seconds))
-    digest = hashlib.sha256(msgspec.json.encode((clone.git.tree(commit), settings))).hexdigest()
-    return clone.state / "checks" / f"{digest}.json"

@@ -146,7 +146,8 @@ class CheckResult(Struct, frozen=True):
     excused: frozenset[str] = frozenset()  # the tests whose failure does not stop the runners
     flaky: tuple[str, ...] = ()  # the tests, or else the failure, that an earlier run of these files had
     runs: int = 1  # of these files in a row
-    started_at: int = 0  # before its installation, in microseconds
+    conditions: str = ""  # a digest of the settings and the copied files
+    started_at: int = 0  # in microseconds
     finished_at: int = 0  # in microseconds
 
     @property
@@ -162,6 +163,11 @@ class CheckResult(Struct, frozen=True):
     def has_all_results(self) -> bool:
         """True if every part has reported its tests."""
         return bool(self.parts) and all(part.tests is not None for part in self.parts)
+
+    @property
+    def is_spotless(self) -> bool:
+        """True if nothing has failed, not even in an earlier run. Such a result can excuse nothing."""
+        return self.failure is None and not self.flaky
 
     @property
     def has_started(self) -> bool:

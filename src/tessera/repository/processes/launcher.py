@@ -13,6 +13,7 @@ import shlex
 import shutil
 import socket
 import subprocess
+import sys
 import tempfile
 import threading
 import zlib
@@ -102,6 +103,8 @@ class Launcher:
         inherited = self.without_tokens(inherited)
         env = self._inherit(inherited) | strays.marks(path) | _port_variables(self.worktree)
         env |= environment.cache_variables(self._repository.clone.state, settings.caches)
+        if sys.platform == "linux":  # through a hard link, an edited dependency would change uv's cache
+            env.setdefault("UV_LINK_MODE", "copy")
         for name, value in settings.env.items():
             env[name] = environment.expand(value, {**inherited, **env, **extra})
         env |= extra

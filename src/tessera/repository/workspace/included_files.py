@@ -7,6 +7,7 @@ searched only if a pattern names that directory. For example, the pattern `.env`
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 import shutil
@@ -63,6 +64,16 @@ def select(checkout: Checkout, settings: Workspace) -> dict[str, str]:
     if installed and settings.copy:
         installed.difference_update(_select(checkout, list(settings.copy), private))
     return {name: entry for name, entry in selected.items() if name not in installed}
+
+
+def digest(checkout: Checkout, settings: Workspace) -> str:
+    """Return a digest that changes whenever a file that a worktree would get is written, added or removed."""
+    versions = []
+    for name in sorted(select(checkout, settings)):
+        with suppress(OSError):  # a link without a target has no content
+            status = os.stat(checkout.root / name)
+            versions.append((name, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns))
+    return hashlib.sha256(ascii(versions).encode()).hexdigest()
 
 
 def is_installed(name: str, settings: Workspace) -> bool:

@@ -1,4 +1,4 @@
-"""Reuse what `[workspace] install` has installed, so that agents and the check need not wait for it.
+"""Reuse what `[workspace] install` has installed, so that agents need not wait for it.
 
 Between uses, a repository's installations wait in a pool, which limits their number, size and age. Each has a
 directory there, called a slot, which no sandbox can reach. A slot without a record is incomplete and gets
@@ -8,8 +8,8 @@ An `Installation` is the dependency directories, such as `node_modules`, in a wo
 home directory. Its `Inventory` lists every file, to detect changes and to rewrite the paths in them when they
 move. No process may run in the files meanwhile, and the inventory follows no symbolic link.
 
-Each installation has a *key*, the digest of the inputs of `install`, and an *owner*: either the agents, or
-the check that tests branches before they are merged.
+Each installation has a *key*, the digest of the files that `install` probably reads. That is a guess, so the
+check that decides whether a branch lands never gets an installation from the pool.
 
 Why: docs/decisions/coding-agents.md#installations-are-reused-not-worktrees
 """
@@ -47,14 +47,13 @@ from tessera.repository.git.state_directory import remove_tree, state_home, work
 from tessera.repository.git.worktree import Worktree
 
 Run = Callable[[Literal["install", "setup"]], None]  # raises if the command fails
-SLOTS_MAX: Final = {"check": 2, "agents": 4}
+SLOTS_MAX: Final = 5
 BYTES_MAX: Final = 8 * 2**30  # of all slots; they also take at most half of the free space
 IDLE_US_MAX: Final = 3 * 86_400 * SECOND_US
 AGE_US_MAX: Final = 7 * 86_400 * SECOND_US  # without a lock file, `install` finds newer versions
 _DIRECTORY: Final = "installations"
 _LOCK: Final = "lock"
 _SIZE: Final = "size"  # a file in the slot, which spares reading the record
-Owner = Literal["check", "agents"]  # an installation never passes from the agents to the check
 RECORD: Final = "tessera-installation"  # in the git directory of a worktree that uses it, or in the pool
 _FILES: Final = "files"
 _HOME: Final = "home"
@@ -69,31 +68,30 @@ class Reuse:
     """How a worktree shares installations.
 
     Attributes:
-        owner: Whose installations it uses.
         is_landed: Returns True if the worktree has only landed work. `install` may run the project's code, so
             no other worktree's installation is kept.
-        is_cold: Whether to run `install` even if the pool has its result.
+        borrows: False if `install` must run even if the pool has its result.
     """
 
-    owner: Owner
     is_landed: Callable[[], bool]
-    is_cold: bool = False
+    borrows: bool = True
 
     def borrow(self, worktree: Worktree, key: str) -> Installation | None:
         """Move an installation to `worktree` and return it, or return None if none is available."""
-        if self.is_cold:
+        if not self.borrows:
             return None
         pool = Pool(worktree.area)
-        if self.owner == "agents" and not worktree.is_disposable:  # a reading task does not wait
-            pool.copy_for_agents(key)
-        lent = pool.lend(worktree, key, self.owner)
+        if not worktree.is_disposable:  # a reading task does not wait
+            pool.add_spare(key)
+        lent = pool.lend(worktree, key)
         if lent:
             worktree.ignore(lent.names_in_worktree())
         return lent
 
     def install(self, worktree: Worktree, key: str, run: Run) -> None:
         """Run both commands, and record the installation if a later worktree can use it."""
-        if not self.is_landed():
+        is_wanted = self.borrows or not Pool(worktree.area).has(key)
+        if not (is_wanted and self.is_landed()):
             run("install")
             run("setup")
             return
@@ -103,7 +101,7 @@ class Reuse:
         made = None
         with suppress(OSError):  # it has unreadable files
             if _modified(worktree) == modified:  # npm makes a workspace's programs executable, for example
-                made = Installation.of(worktree, before, key, self.owner)
+                made = Installation.of(worktree, before, key)
         run("setup")
         # What `setup` writes again comes from the project, and may be stale in another commit.
         with suppress(OSError):
@@ -121,13 +119,13 @@ class Pool:
     def __init__(self, area: Path) -> None:
         self._directory = area / _DIRECTORY
 
-    def has(self, key: str, owner: Owner) -> bool:
-        """Return True if there is an installation with this key for `owner`."""
-        return any((slot / RECORD).exists() for slot in self._slots(f"{owner}.{key}."))
+    def has(self, key: str) -> bool:
+        """Return True if there is an installation with this key."""
+        return bool(self._complete_slots(key))
 
-    def lend(self, worktree: Worktree, key: str, owner: Owner) -> Installation | None:
+    def lend(self, worktree: Worktree, key: str) -> Installation | None:
         """Move an unchanged installation to `worktree` and return it, or return None if there is none."""
-        for slot in self._slots(f"{owner}.{key}."):
+        for slot in self._slots(key):
             with suppress(FileNotFoundError), locked(slot / _LOCK):
                 installation = Installation.read(slot)
                 if installation is None or not installation.fits(worktree):
@@ -153,15 +151,18 @@ class Pool:
             installation.move_out(slot)
             threading.Thread(target=self._tidy, args=[slot]).start()
 
-    def copy_for_agents(self, key: str = "") -> None:
-        """Give the agents a copy of the check's installation, unless they have one. Default: the latest."""
-        source = next(iter(self._slots(f"check.{key}")), None)
-        if source is None or self.has(source.name.split(".")[1], "agents"):
+    def add_spare(self, key: str = "") -> None:
+        """Copy an installation if it is the last with its key, so that one stays. Default: the latest key."""
+        slots = self._complete_slots(key)
+        if not slots:
+            return
+        source = slots[0]
+        if len(self._complete_slots(source.name.partition(".")[0])) > 1:
             return
         with suppress(OSError, subprocess.CalledProcessError), locked(source / _LOCK):
             installation = Installation.read(source)
             if installation and installation.inventory.is_movable and _restores(installation, source):
-                with self._new_slot(replace(installation, owner="agents")) as slot:
+                with self._new_slot(installation) as slot:
                     places = filter(Path.exists, (source / name for name in installation.places))
                     # It is several times as fast as `shutil`, and shares blocks where the disk can.
                     subprocess.run(["cp", "-a", *places, slot], check=True, capture_output=True)  # noqa: S603, S607
@@ -174,12 +175,12 @@ class Pool:
         sizes = {slot: _size_of(slot) for slot in slots}
         with suppress(OSError):  # there is no pool
             room = min(BYTES_MAX, (shutil.disk_usage(self._directory).free + sum(sizes.values())) // 2)
-            counts = dict(SLOTS_MAX)
-            for slot in sorted(slots, key=lambda each: not each.name.startswith("check.")):
-                owner = slot.name.partition(".")[0]
+            kept_count = 0
+            for slot in slots:
                 is_idle = now_us is not None and now_us - _used_at_us(slot) > IDLE_US_MAX
-                if (slot / RECORD).exists() and counts.get(owner) and sizes[slot] <= room and not is_idle:
-                    counts[owner] -= 1
+                fits = kept_count < SLOTS_MAX and sizes[slot] <= room
+                if (slot / RECORD).exists() and fits and not is_idle:
+                    kept_count += 1
                     room -= sizes[slot]
                 else:
                     _delete(slot)
@@ -192,6 +193,9 @@ class Pool:
         with suppress(OSError):
             self._directory.rmdir()
 
+    def _complete_slots(self, prefix: str) -> list[Path]:
+        return [slot for slot in self._slots(prefix) if (slot / RECORD).exists()]
+
     def _slots(self, prefix: str = "") -> list[Path]:
         """Return the slots whose names start with `prefix`, with the most recently used first."""
         return sorted(self._directory.glob(f"{prefix}*"), key=_used_at_us, reverse=True)
@@ -200,7 +204,7 @@ class Pool:
     def _new_slot(self, installation: Installation) -> Iterator[Path]:
         """Context manager that yields an empty slot, which holds `installation` once the block has ended."""
         self._directory.mkdir(exist_ok=True)
-        slot = Path(tempfile.mkdtemp(prefix=f"{installation.owner}.{installation.key}.", dir=self._directory))
+        slot = Path(tempfile.mkdtemp(prefix=f"{installation.key}.", dir=self._directory))
         with locked(slot / _LOCK):
             yield slot
             (slot / _SIZE).write_text(str(installation.inventory.size))
@@ -253,7 +257,6 @@ class Installation(msgspec.Struct):
 
     Attributes:
         key: The digest of that run's inputs.
-        owner: Who may use it.
         places: The paths of the worktree and the home directory for which its files are written.
         kept: Its directories, each below the name of its place.
         inventory: Its files.
@@ -262,7 +265,6 @@ class Installation(msgspec.Struct):
     """
 
     key: str
-    owner: Owner
     places: dict[str, str]
     kept: list[str]
     inventory: Inventory
@@ -270,7 +272,7 @@ class Installation(msgspec.Struct):
     installed_at: int
 
     @classmethod
-    def of(cls, worktree: Worktree, before: set[str], key: str, owner: Owner) -> Installation:
+    def of(cls, worktree: Worktree, before: set[str], key: str) -> Installation:
         """Record what a worktree has gained since `untracked` returned `before`."""
         new = _untracked(worktree, before) - before
         kept = sorted(name for name in new if _is_dependencies(worktree, name))
@@ -284,7 +286,7 @@ class Installation(msgspec.Struct):
         places = _places_of(worktree)
         roots = _roots(kept, places)
         inventory = Inventory.take(roots, list(map(os.fsencode, places.values())), omitted)
-        return cls(key, owner, places, kept, inventory, expected, worktree.clone.runtime.now_us())
+        return cls(key, places, kept, inventory, expected, worktree.clone.runtime.now_us())
 
     @classmethod
     def read(cls, directory: Path) -> Installation | None:

@@ -24,8 +24,15 @@ from tessera.repository.git import submodules
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import CHECK_WORKTREE, Worktree
-from tessera.repository.processes import environment, known_secrets, launcher, strays
-from tessera.repository.processes.launcher import NO_VARIABLES, CommandResult, Launcher, never
+from tessera.repository.processes import environment, known_secrets, strays
+from tessera.repository.processes.launcher import (
+    NO_VARIABLES,
+    CommandResult,
+    Launcher,
+    lease_ports,
+    never,
+    release_ports,
+)
 from tessera.repository.sandbox import allowed_hosts, sandbox
 from tessera.repository.sandbox.blocked_hosts import NONE_BLOCKED, BlockedHosts
 from tessera.repository.sandbox.launcher import SandboxLauncher
@@ -141,12 +148,13 @@ class Workspaces:
         again: bool = False,
         reuse: Reuse | None = None,
         announce: Callable[[str], AbstractContextManager[object]] = nullcontext,
+        is_installed: bool = False,
     ) -> None:
         """Set up a worktree: reserve ports, link caches, copy ignored files, and run `install` and `setup`.
 
         The commands get the additional variables in `env`. Files that they create are kept out of commits.
         With `reuse`, an earlier installation may take the place of `install`. Each command runs inside
-        the context manager `announce(command)`.
+        the context manager `announce(command)`. Pass `is_installed` after a call to `install`.
 
         A worktree that is already set up is left alone, unless `again` is true, the settings have changed, or
         a server that the setup command started has stopped. Teardown runs before setup is repeated.
@@ -156,19 +164,33 @@ class Workspaces:
             Stopped: `should_stop` returned True while the setup command ran.
         """
         previous = _read(worktree)
-        try:
-            worktree.configure(is_sandboxed=self.sandbox is not None)
-            self._learn_secrets(worktree)
-            if self.sandbox is not None:  # a live session's program outlasts the user's answers
-                entries = allowed_hosts.for_settings(self.sandbox.settings, self.repository.clone.state)
-                self.sandbox.backend.allow(worktree.path, entries)
+        run = partial(self._run, worktree, env, should_stop, announce)
+        with _failing_as_setup(worktree):
+            self._configure(worktree)
             if previous is not None and not again and self._is_current(previous):
                 return
-            self._tear_down(worktree)
-            launcher.lease_ports(worktree, self.settings.ports)
-            self._set_up(worktree, reuse, env, partial(self._run, worktree, env, should_stop, announce))
-        except (OSError, GitError) as error:
-            raise SetupFailed(f"cannot prepare the worktree {worktree.path}: {error}") from error
+            self._provide(worktree)
+            if is_installed:
+                run("setup")
+            elif worktree.is_disposable:
+                self._borrow(worktree, reuse)
+                return
+            else:
+                self._run_commands(worktree, reuse, run)
+            record = _read(worktree) or self._new_record(env)
+            _write(worktree, msgspec.structs.replace(record, settings=self._digest))
+
+    def install(self, worktree: Worktree, *, env: Mapping[str, str], should_stop: Callable[[], bool]) -> None:
+        """Run only `install` in a new worktree, and leave no process or port in use.
+
+        Raise `SetupFailed` or `Stopped`, as `prepare` does.
+        """
+        with _failing_as_setup(worktree):
+            self._configure(worktree)
+            self._provide(worktree)
+            self._run(worktree, env, should_stop, nullcontext, "install")
+            (worktree.git_dir / _PREPARATION).unlink(missing_ok=True)  # teardown could undo the installation
+        self.release(worktree)
 
     def release(self, worktree: Worktree) -> None:
         """Stop a worktree's processes, run its teardown command and free its ports, but keep its files.
@@ -179,7 +201,7 @@ class Workspaces:
         self.launcher(worktree).end_processes()
         try:
             self._tear_down(worktree)
-            launcher.release_ports(worktree)
+            release_ports(worktree)
             Pool(worktree.area).take_back(worktree)
         except (OSError, GitError, GitKilled) as error:
             self._say(f"could not clean up after the worktree {worktree.path}: {error}")
@@ -223,7 +245,18 @@ class Workspaces:
         # A teardown command suggests resources such as containers, which a restart may have stopped.
         return self.settings.teardown is None or strays.is_alive(preparation.owner)
 
-    def _set_up(self, worktree: Worktree, reuse: Reuse | None, env: Mapping[str, str], run: Run) -> None:
+    def _configure(self, worktree: Worktree) -> None:
+        """Bring a worktree's git settings, secrets and allowed hosts up to date."""
+        worktree.configure(is_sandboxed=self.sandbox is not None)
+        self._learn_secrets(worktree)
+        if self.sandbox is not None:  # a live session's program outlasts the user's answers
+            entries = allowed_hosts.for_settings(self.sandbox.settings, self.repository.clone.state)
+            self.sandbox.backend.allow(worktree.path, entries)
+
+    def _provide(self, worktree: Worktree) -> None:
+        """Undo an earlier setup, and give a worktree the ports and files that its commands need."""
+        self._tear_down(worktree)
+        lease_ports(worktree, self.settings.ports)
         settings = self.settings
         repository = self.repository
         worktree.ignore(environment.link_caches(repository.clone.state, settings.caches, worktree.path))
@@ -236,25 +269,24 @@ class Workspaces:
         if isinstance(launcher := self.launcher(worktree), SandboxLauncher):
             launcher.provide_siblings()
             launcher.create_home()
-        key = (
-            manifests.install_key(worktree, settings, self.sandbox_settings)
-            if reuse and settings.install
-            else None
-        )
-        if worktree.is_disposable:
-            if reuse and key:
-                reuse.borrow(worktree, key)
-            return
-        self._run_commands(worktree, reuse, key, run)
-        record = _read(worktree) or self._new_record(env)
-        _write(worktree, msgspec.structs.replace(record, settings=self._digest))
+
+    def _install_key(self, worktree: Worktree) -> str | None:
+        if not self.settings.install:
+            return None
+        return manifests.install_key(worktree, self.settings, self.sandbox_settings)
+
+    def _borrow(self, worktree: Worktree, reuse: Reuse | None) -> None:
+        key = reuse and self._install_key(worktree)
+        if reuse and key:
+            reuse.borrow(worktree, key)
 
     def _new_record(self, env: Mapping[str, str]) -> _Preparation:
         recorded = {name: env[name] for name in _RECORDED if name in env}
         return _Preparation(strays.owner(), recorded, sandbox=self.sandbox_settings)
 
-    def _run_commands(self, worktree: Worktree, reuse: Reuse | None, key: str | None, run: Run) -> None:
+    def _run_commands(self, worktree: Worktree, reuse: Reuse | None, run: Run) -> None:
         """Run `install`, unless the pool has its result, and then `setup`."""
+        key = reuse and self._install_key(worktree)
         if reuse and key:
             lent = reuse.borrow(worktree, key)
             if lent is None:
@@ -349,6 +381,14 @@ class Workspaces:
         output = f":\n{last_lines(printed, ERROR_CHARS_MAX)}" if printed else " and printed nothing"
         hint = "" if self.sandbox is None else sandbox.denial_hint(result.output)
         return f"the {setting} command `{command}` {cause}{output}{note or hint}"
+
+
+@contextmanager
+def _failing_as_setup(worktree: Worktree) -> Iterator[None]:
+    try:
+        yield
+    except (OSError, GitError) as error:
+        raise SetupFailed(f"cannot prepare the worktree {worktree.path}: {error}") from error
 
 
 def _read(worktree: Worktree) -> _Preparation | None:

@@ -246,7 +246,7 @@ class Attempts:
         has_setup = settings.commands and not worktree.is_disposable
         repository = self.repository.toward(call_in(context.lease.brief).change)
         base = saved.worktree.base
-        reuse = Reuse("agents", lambda: not has_work and base == repository.local_target())
+        reuse = Reuse(lambda: not has_work and base == repository.local_target())
         if has_setup:
             context.progress("preparing the workspace")
         context.shows_life(lambda: True)  # setup has its own time limit
@@ -271,11 +271,11 @@ class Attempts:
             context.shows_life(lambda: False)
         if has_setup:
             context.progress("working")
-        key = installations.key_in(worktree)
         if worktree.is_disposable and not is_resumed:
-            notes += prompts.missing_setup(settings, has_dependencies=key is not None)
-        elif key and not has_work and repository.landing.parts:
-            self._warm_check(context, repository, key)
+            has_dependencies = installations.key_in(worktree) is not None
+            notes += prompts.missing_setup(settings, has_dependencies=has_dependencies)
+        if settings.install and repository.landing.parts and not worktree.is_disposable:
+            self._prepare_target(context, repository)
         if not is_resumed:
             ignored_files.record(worktree)
             branches.record_side_work_start(worktree, saved.worktree.branch)
@@ -283,10 +283,10 @@ class Attempts:
             blockers.resolve(context, keep=Kind.PROGRAM)
         return notes
 
-    def _warm_check(self, context: Context, repository: Repository, key: str) -> None:
-        """Install the check's dependencies while the agent works."""
+    def _prepare_target(self, context: Context, repository: Repository) -> None:
+        """Install the dependencies for a check of the target branch while the agent works."""
         checker = Checker(repository, self.workspaces)
-        threading.Thread(target=checker.warm, args=[key, lambda: context.stopping], daemon=True).start()
+        threading.Thread(target=checker.prepare_target, args=[lambda: context.stopping], daemon=True).start()
 
     def _may_lack_setup(self, lease: Lease) -> bool:
         """Return True for a delegated change that the user lets start although the setup fails."""

@@ -228,8 +228,6 @@ def _download_caches(detected: Detected) -> str:
         "# Each sandbox has its own home directory, so downloads are shared here.",
         _setting(f"caches.{_CACHE}", ""),
         *(_setting(f"env.{name}", f"${{TESSERA_CACHE_{_CACHE.upper()}}}/{names[name]}") for name in names),
-        # uv warns if it cannot create hard links to its cache, which is another mount in a sandbox.
-        _setting("env.UV_LINK_MODE", "copy" if "UV_CACHE_DIR" in names else None),
     )
 
 
@@ -238,9 +236,7 @@ def _workspace(choices: Choices, detected: Detected) -> str:
     install = detected.install if choices.setup is None else None
     return _section(
         "[workspace]",
-        "# Installs dependencies. Its result is reused until a manifest or lock file changes."
-        if install
-        else None,
+        "# Installs dependencies. Agents reuse its result, but the check never does." if install else None,
         _setting("install", install),
         "# Prepares each new worktree, for an agent or for the check.",
         _setting("setup", setup, example="make generate" if install else "make install"),

@@ -28,6 +28,7 @@ from tessera.landing.lifecycle import call_branches
 from tessera.landing.provenance import archive
 from tessera.library import Tessera
 from tessera.repository import config
+from tessera.repository.checks.checker import Checker
 from tessera.repository.config import FILE, Workspace
 from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
@@ -266,7 +267,7 @@ def remove_everything(
 
 
 def remove_spare_files(checkout: Checkout, say: Callable[[str], object], runtime: Runtime) -> None:
-    """Remove only the pool of installations, and the directories of `tessera try` that have no edits."""
+    """Remove only the kept installations, and the directories of `tessera try` that have no edits."""
     if state_directory.find(checkout):
         workspace = Workspace()
         with suppress(InvalidRequest):  # without valid settings, there is no teardown
@@ -278,6 +279,7 @@ def _remove_spare_files(workspaces: Workspaces, say: Callable[[str], object]) ->
     try_directories.remove_all(workspaces, say)
     for area in workspaces.repository.clone.areas:
         Pool(area).clear()
+    Checker(workspaces.repository, workspaces).discard_prepared()
 
 
 def _remove_worktrees(repository: Repository, workspaces: Workspaces) -> None:

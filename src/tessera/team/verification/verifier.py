@@ -65,6 +65,7 @@ class Verifier:
         Raise `Stopped` after `should_stop`, and `Blocked` if no worktree can be created.
         """
         checker = Checker(self.workspaces.repository, self.workspaces, self.say)
+        checker.discard_prepared()  # the user may have repaired what it was installed from
         with transcript.without_task(self.secrets):
             try:
                 result = checker.run(
@@ -72,7 +73,6 @@ class Verifier:
                     self.should_stop,
                     label=self.label,
                     reuses=reuses,
-                    is_cold=True,
                     examine=lambda worktree, found: self._examine(worktree, commit, found),
                 )
             except HostsNeeded as needed:
@@ -81,7 +81,7 @@ class Verifier:
                 return replace(self._blank(commit), obstacle=str(error))
         if not self.is_trial:
             checker.note_target(result)
-        Pool(self.workspaces.repository.clone.areas[0]).copy_for_agents()
+        Pool(self.workspaces.repository.clone.areas[0]).add_spare()  # or the first agent would copy it
         return self.of_result(commit, result)
 
     def of_result(self, commit: str, result: CheckResult) -> Verification:
