@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tessera.cli.workers import plan_prompt
 from tessera.core.locations.repository_store import repository_of
 from tessera.errors import InvalidRequest
 from tessera.repository import config
@@ -325,3 +326,22 @@ def test_each_case_that_cannot_work_says_why(run, home, monkeypatch):
     assert "git commit --allow-empty" in run("team", code=1).stderr
     monkeypatch.chdir(home / "bin")
     assert "git init" in run("team", code=1).stderr
+
+
+@pytest.mark.parametrize(("answer", "read"), [("y", (".git/git-crypt",)), ("n", ())])
+def test_a_git_crypt_repository_gets_one_question(run, home, monkeypatch, answer, read):
+    Path(".git/git-crypt/keys").mkdir(parents=True)
+    Path(".git/git-crypt/keys/default").touch()
+    (home / ".claude").mkdir(exist_ok=True)
+    (home / ".claude/settings.json").write_text('{"env": {"STRIPE_KEY": "private"}}')
+    monkeypatch.setattr(plan_prompt, "is_possible", lambda: True)
+
+    unattended = run("team", "--yes").stderr
+    assert 'read = [".git/git-crypt"]' in unattended
+    assert 'env = ["STRIPE_KEY"]' in unattended
+    assert "Give them the key" in run("team", input=f"y\n{answer}\n").output
+    assert agreed_settings.agreed(Records(repository_of(Path.cwd())).consent()).sandbox.read == read
+
+    again = run("team").output
+    assert ("Give them the key" in again, "stay encrypted" in again) == (False, not read)
+    assert 'env = ["STRIPE_KEY"]' in again

@@ -144,7 +144,7 @@ def test_a_sandbox_gets_settings_hooks_and_files_but_no_credentials(
         "gpg.program": "false",
     }.items():
         project.git("config", key, value)
-    workers.sandbox = {"write": [str(tmp_path / "scripts")]}
+    workers.sandbox = {"write": [str(tmp_path / "scripts")], "read": [".git/git-crypt"]}
     workers.task(
         "a",
         "rm old.*; git checkout -q .; cat old.bin old.secret; git describe --tags main;"

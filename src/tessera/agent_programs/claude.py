@@ -6,17 +6,22 @@ controls an agent that it starts.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from typing import Final
 
 from tessera.agent_programs.record import (
+    AWS_CREDENTIALS,
+    GOOGLE_CREDENTIALS,
     Adapter,
     AgentProgram,
+    AllowedSettings,
     Directory,
     Provider,
     Refresh,
     Settings,
     is_on,
+    strings,
     table,
 )
 
@@ -38,6 +43,7 @@ CLOUDS: Final = {  # by the variable that selects them
             "https://bedrock.${AWS_REGION:-us-east-1}.amazonaws.com",
             "https://bedrock-runtime.${AWS_REGION:-us-east-1}.amazonaws.com",
         ),
+        AWS_CREDENTIALS,
     ),
     "CLAUDE_CODE_USE_VERTEX": Provider(
         ("ANTHROPIC_VERTEX_*", "CLOUD_ML_REGION", "VERTEX_REGION_*"),
@@ -46,17 +52,68 @@ CLOUDS: Final = {  # by the variable that selects them
             "https://${CLOUD_ML_REGION:-us-east5}-aiplatform.googleapis.com",
             "https://oauth2.googleapis.com",
         ),
+        GOOGLE_CREDENTIALS,
     ),
     "CLAUDE_CODE_USE_FOUNDRY": Provider(
         ("ANTHROPIC_FOUNDRY_*",),
         ("$ANTHROPIC_FOUNDRY_BASE_URL", "https://$ANTHROPIC_FOUNDRY_RESOURCE.services.ai.azure.com"),
+        ("AZURE_*",),
     ),
 }
-CLOUD_VARIABLES: Final = tuple(name for cloud in CLOUDS.values() for name in cloud.variables)
+_OTHER_AWS_ROUTES: Final = ("CLAUDE_CODE_USE_MANTLE", "CLAUDE_CODE_USE_ANTHROPIC_AWS")
+_LOGIN_COMMANDS: Final = (
+    *("apiKeyHelper", "proxyAuthHelper", "customHeadersHelper"),
+    *("awsAuthRefresh", "awsCredentialExport", "gcpAuthRefresh"),
+)
+_ALLOWED: Final = AllowedSettings(
+    keys=(
+        # Login and routing
+        *_LOGIN_COMMANDS,
+        *("force*", "gateway*", "otelHeadersHelper", "processWrapper", "policyHelper*"),
+        # Models
+        *("model*", "*Model", "*Models", "*ModelsMatch", "*ffortLevel", "*CacheTtl", "agent"),
+        # Privacy and restrictions
+        *(
+            "permissions",
+            "sandbox",
+            "hooks",
+            "autoMode",
+            "allow*",
+            "blocked*",
+            "denied*",
+            "deny*",
+            "disable*",
+        ),
+        *("enabled*", "enforce*", "required*", "strict*", "*Behavior", "*Excludes", "*Overrides", "*Version"),
+        *("httpHookAllowedEnvVars", "crossSessionInbound", "feedbackDrafts", "ignorePatterns"),
+        # Instructions, extensions and appearance
+        *("$schema", "attribution*", "claudeMd", "language", "outputStyle", "*Marketplaces", "*Plugins"),
+        *("*Directory", "*Mode", "*Timeout", "*tatusLine", "*Channel", "default*", "spinner*", "time*"),
+        *("theme", "tui", "voice", "worktree", "fileSuggestion", "keybindingFlavor", "vim*", "spellcheck"),
+        *("companyAnnouncements", "dialogExpiry", "footerLinksRegexes", "prUrlTemplate", "workflowSize*"),
+    ),
+    variable_places=("env.*",),
+    server_places=("mcpServers.*",),
+)
+ALLOWED_SERVERS: Final = AllowedSettings(server_places=("mcpServers.*",))  # in `.mcp.json`
+ALLOWED_STATE: Final = AllowedSettings(  # in `.claude.json`
+    keys=(
+        *("oauthAccount", "primaryApiKey", "customApiKeyResponses", "userID", "anonymousId", "machineID"),
+        *("cached*", "*Cache", "has*", "*At", "*Date", "*Time", "*Version", "*Seen", "installMethod"),
+        *_ALLOWED.keys,
+    ),
+    variable_places=_ALLOWED.variable_places,
+    server_places=_ALLOWED.server_places,
+)
 
 
 def _providers(settings: Settings, environ: Mapping[str, str], model: str | None) -> list[Provider]:
-    return [cloud for variable, cloud in CLOUDS.items() if is_on(environ.get(variable))] or [_ANTHROPIC]
+    providers = [cloud for variable, cloud in CLOUDS.items() if is_on(environ.get(variable))] or [_ANTHROPIC]
+    commands = " ".join(strings(*map(settings.get, _LOGIN_COMMANDS)))
+    credentials = re.findall(r"\$\{?(\w+)", commands)
+    if any(is_on(environ.get(name)) for name in _OTHER_AWS_ROUTES):
+        credentials += AWS_CREDENTIALS
+    return [*providers, Provider(credentials=tuple(credentials))]
 
 
 def needs_keychain(settings: Settings, environ: Mapping[str, str]) -> bool:
@@ -86,7 +143,6 @@ CLAUDE: Final = AgentProgram(
     config=Directory(
         ".claude",
         "CLAUDE_CONFIG_DIR",
-        copied=("settings.json",),
         linked=(
             *("*.md", "*.sh", "*.py", "*.js", "keybindings.json", "agents", "commands", "hooks"),
             *("output-styles", "plugins", "rules", "scripts", "skills"),
@@ -114,6 +170,25 @@ CLAUDE: Final = AgentProgram(
         *("CLAUDE_CODE_DISABLE_*", "CLAUDE_CODE_EFFORT_LEVEL", "CLAUDE_CODE_ENABLE_*", "CLAUDE_CODE_MAX_*"),
         *("CLAUDE_CODE_SKIP_*", "CLAUDE_CODE_SUBAGENT_MODEL", "CLAUDE_CODE_USE_*", "DISABLE_ERROR_REPORTING"),
         *("DISABLE_PROMPT_CACHING*", "DISABLE_TELEMETRY", "MAX_*_TOKENS", "MCP_*TIMEOUT"),
+    ),
+    settings_variables=(
+        *TOKENS,
+        *("ANTHROPIC_*BASE_URL", "ANTHROPIC_*_ID", "ANTHROPIC_AWS_*", "ANTHROPIC_GOOGLE_*", "ANTHROPIC_LOG"),
+        *(
+            "ANTHROPIC_IDENTITY_*",
+            "ANTHROPIC_PROFILE",
+            "CLAUDE_CODE_*",
+            "CLAUDE_AUTOCOMPACT_*",
+            "CLAUDE_BASH_*",
+        ),
+        *("CLAUDE_*_MS", "DISABLE_*", "ENABLE_*", "BASH_MAX_*", "USE_BUILTIN_RIPGREP", "NODE_TLS_*"),
+        *("OTEL_*_EXPORTER", "OTEL_*_ENDPOINT", "OTEL_*_PROTOCOL", "OTEL_*_INTERVAL", "OTEL_LOG_*"),
+        *("OTEL_METRICS_*", "OTEL_RESOURCE_ATTRIBUTES"),
+    ),
+    allowed=_ALLOWED,
+    allowed_login=AllowedSettings(
+        keys=("claudeAi*", "anthropic*", "organization*", "trustedDevice*", "*ateway*"),
+        server_places=("mcpOAuth.*", "mcpOAuthClientConfig.*"),
     ),
     sandbox_settings={"sandbox": {"enabled": False}},  # as root, its sandbox cannot start inside Tessera's
     # api.anthropic.com is optional if a gateway serves the model.

@@ -10,8 +10,10 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from tessera.agent_programs.record import (
+    AWS_CREDENTIALS,
     Adapter,
     AgentProgram,
+    AllowedSettings,
     Directory,
     Provider,
     Refresh,
@@ -43,8 +45,35 @@ _BUILT_IN: Final = {
     "amazon-bedrock": Provider(
         ("AWS_BEARER_TOKEN_BEDROCK", "AWS_REGION", "AWS_DEFAULT_REGION"),
         ("https://bedrock-mantle.${AWS_REGION:-us-east-1}.api.aws",),
+        AWS_CREDENTIALS,
     ),
 }
+_ALLOWED: Final = AllowedSettings(
+    keys=(
+        # Login, routing and models
+        *(
+            "*model*",
+            "*_provider",
+            "*_base_url",
+            "*_store",
+            "forced_*",
+            "profile",
+            "*reasoning*",
+            "service_tier",
+        ),
+        # Privacy and restrictions
+        *("analytics", "feedback", "history", "otel", "memories", "approval*", "auto_review", "sandbox*"),
+        *("*permissions", "allow*", "deny*", "disable*", "network*", "shell_environment_policy", "projects"),
+        *("hooks", "features", "tool*", "apps", "web_search", "windows", "browser_use", "computer_use"),
+        # Instructions, extensions and appearance
+        *("*instructions*", "*prompt*", "personality", "project_*", "agents", "skills", "plugins"),
+        *("marketplaces", "notice", "notify", "tui", "desktop", "file_opener", "audio", "realtime"),
+        *("log_dir", "sqlite*", "mcp_oauth_callback_url"),
+    ),
+    variable_places=("shell_environment_policy.set.*", "otel.*.*.headers.*"),
+    server_places=("mcp_servers.*",),
+    profiles=("profiles.*",),
+)
 
 
 def _providers(settings: Settings, environ: Mapping[str, str], model: str | None) -> Iterator[Provider]:
@@ -80,9 +109,9 @@ CODEX: Final = AgentProgram(
     config=Directory(
         ".codex",
         "CODEX_HOME",
-        copied=("config.toml",),
+        filtered=("config.toml", "*.config.toml"),
         linked=(
-            *("*.config.toml", "*.md", "hooks.json", "agents", "hooks", "prompts", "rules/*", "skills/*"),
+            *("*.md", "hooks.json", "agents", "hooks", "prompts", "rules/*", "skills/*"),
             *("plugins", ".tmp/plugins", ".tmp/plugins.sha", ".tmp/*marketplaces", "packages/standalone"),
         ),
         logins=("auth.json",),
@@ -108,5 +137,6 @@ CODEX: Final = AgentProgram(
     sandbox_mode="agent-full-access",
     optional_hosts=("ab.chatgpt.com",),
     path_variables=("CODEX_CA_CERTIFICATE",),
+    allowed=_ALLOWED,
     fork_arguments=("fork", "--cd", "."),
 )

@@ -9,7 +9,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from tessera.agent_programs.record import AgentProgram, Directory, Provider, Settings, is_on, table
+from tessera.agent_programs.record import (
+    GOOGLE_CREDENTIALS,
+    AgentProgram,
+    AllowedSettings,
+    Directory,
+    Provider,
+    Settings,
+    is_on,
+    table,
+)
 
 _API_KEY: Final = Provider(
     ("GEMINI_API_KEY", "GOOGLE_GEMINI_BASE_URL"),
@@ -29,6 +38,31 @@ _VERTEX: Final = Provider(
         "https://${GOOGLE_CLOUD_LOCATION:-us-central1}-aiplatform.googleapis.com",
         "https://oauth2.googleapis.com",
     ),
+    GOOGLE_CREDENTIALS,
+)
+ALLOWED: Final = AllowedSettings(
+    keys=(
+        # Login, routing and models
+        *("security", "selectedAuthType", "proxy", "billing", "model*", "*Model"),
+        # Privacy and restrictions
+        *("privacy", "telemetry", "admin*", "policyPaths", "permissions", "sandbox", "tools", "hooks*"),
+        *("mcp.allowed", "mcp.excluded", "*Tools", "*MCPServers", "advanced.excludedEnvVars"),
+        # Instructions, extensions and appearance
+        *(
+            "$schema",
+            "context*",
+            "agents",
+            "skills",
+            "extensions",
+            "experimental",
+            "general",
+            "ide",
+            "output",
+        ),
+        *("ui", "theme", "advanced.dnsResolutionOrder"),
+    ),
+    variable_places=("env.*",),
+    server_places=("mcpServers.*",),
 )
 
 
@@ -46,8 +80,9 @@ GEMINI: Final = AgentProgram(
         ".gemini",
         "GEMINI_CLI_HOME",
         ".gemini",
-        copied=("settings.json", "google_accounts.json", "gemini-credentials.json"),
-        linked=(".env", "*.md", "agents", "commands", "extensions", "hooks", "policies", "skills"),
+        copied=("google_accounts.json", "gemini-credentials.json"),
+        filtered=("settings.json", ".env"),
+        linked=("*.md", "agents", "commands", "extensions", "hooks", "policies", "skills"),
         logins=("oauth_creds.json",),
     ),
     providers=_providers,
@@ -57,5 +92,7 @@ GEMINI: Final = AgentProgram(
     # It starts MCP servers, such as Tessera's tools, only in a trusted directory.
     sandbox_env={"GEMINI_SANDBOX": "false", "GEMINI_CLI_TRUST_WORKSPACE": "true"},
     option_variables=("GEMINI_MODEL", "GOOGLE_CLOUD_PROJECT*", "GOOGLE_GENAI_*"),
+    settings_variables=("GEMINI_*",),
+    allowed=ALLOWED,
     acp_model_option=False,
 )

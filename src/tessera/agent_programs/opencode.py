@@ -13,16 +13,75 @@ from collections.abc import Iterator, Mapping
 from functools import cache
 from typing import Final
 
-from tessera.agent_programs.record import AgentProgram, Directory, Provider, Refresh, Settings, strings, table
+from tessera.agent_programs.record import (
+    AgentProgram,
+    AllowedSettings,
+    Directory,
+    Provider,
+    Refresh,
+    Settings,
+    strings,
+    table,
+)
 
 INLINE_SETTINGS: Final = "OPENCODE_CONFIG_CONTENT"  # a variable that overrides the configuration files
 SETTINGS_FILE: Final = "OPENCODE_CONFIG"  # a variable that names one more of them
+_SETTINGS_DIRECTORY: Final = "OPENCODE_CONFIG_DIR"
 _ENV_REFERENCE: Final = r"\{env:(\w+)\}"
 # Without these it installs its plugin SDK from npm for every task, and waits for that.
 _INSTALLED: Final = {
     "node_modules/.keep": "",
     "package-lock.json": '{"packages": {"": {"dependencies": {"@opencode-ai/plugin": "*"}}}}',
 }
+_CONFIG: Final = Directory(
+    ".config/opencode",
+    "XDG_CONFIG_HOME",
+    "opencode",
+    filtered=("config.json", "opencode.json", "opencode.jsonc"),
+    linked=(
+        *(
+            "*.md",
+            "*.js",
+            "*.ts",
+            "tui.json*",
+            "cli.json*",
+            "package*.json",
+            "bun.lock*",
+            "node_modules",
+            "lib",
+        ),
+        *("agent", "agents", "command", "commands", "mode", "modes", "plugin", "plugins", "skill", "skills"),
+        *("tool", "tools", "themes", "prompts", "rules", "instructions"),
+    ),
+    has_own_files=True,
+    # `service.json` has the password of version 2's shared server, which runs any command.
+    hidden=("service.json", ".git", ".gitignore", ".DS_Store"),
+    placeholders=_INSTALLED,
+)
+_ALLOWED: Final = AllowedSettings(
+    keys=(
+        # Login, routing and models
+        *("provider", "providers", "*_providers", "enterprise", "*model"),
+        # Privacy and restrictions
+        *("share", "permission", "permissions", "policies", "tools", "watcher", "websearch", "experimental"),
+        # Instructions, extensions and appearance
+        *("$schema", "agent", "agents", "default_agent", "mode", "command", "commands", "instructions"),
+        *(
+            "plugin",
+            "plugins",
+            "skills",
+            "reference",
+            "references",
+            "formatter",
+            "lsp",
+            "shell",
+            "compaction",
+        ),
+        *("server", "*update", "username", "logLevel", "layout", "theme", "keybinds", "tui"),
+    ),
+    variable_places=("lsp.*.env.*", "formatter.*.environment.*"),
+    server_places=("mcp.*", "mcp.servers.*"),
+)
 COMMAND_SECONDS_MAX: Final = 60
 DATA: Final = Directory(".local/share/opencode", "XDG_DATA_HOME", "opencode", logins=("auth.json",))
 _ZEN: Final = Provider(("OPENCODE_API_KEY",), ("https://opencode.ai",))
@@ -130,19 +189,18 @@ def _refresh(login: Settings) -> Iterator[Refresh]:
 OPENCODE: Final = AgentProgram(
     name="opencode",
     marker_variables=("OPENCODE",),
-    config=Directory(
-        ".config/opencode",
-        "XDG_CONFIG_HOME",
-        "opencode",
-        linked=("*",),
-        hidden=("service.json",),  # the password of version 2's shared server, which runs any command
-        placeholders=_INSTALLED,
-    ),
+    config=_CONFIG,
     providers=_providers,
     refresh=_refresh,
     tested_version="1.19.5 and 2.2.5",
     other_directories=(
         DATA,
+        _CONFIG._replace(
+            default=".config/opencode-directory",
+            variable=_SETTINGS_DIRECTORY,
+            subdirectory="",
+            needs_variable=True,
+        ),
         Directory(".local/state/opencode", "XDG_STATE_HOME", "opencode", copied=("model.json",)),
         Directory(
             ".cache/opencode", "XDG_CACHE_HOME", "opencode", linked=("models.json", "bin/*", "packages/*")
@@ -150,14 +208,14 @@ OPENCODE: Final = AgentProgram(
         Directory(".agents", linked=("skills",)),
         Directory(".claude", linked=("CLAUDE.md", "skills")),
     ),
-    settings_files=("config.json", "opencode.json", "opencode.jsonc"),
+    settings_files=_CONFIG.filtered,
     acp_arguments=("acp",),
     sandbox_env={"OPENCODE_DISABLE_AUTOUPDATE": "1"},
     option_variables=(
-        *(INLINE_SETTINGS, "OPENCODE_DISABLE_*", "OPENCODE_ENABLE_*"),
+        *(INLINE_SETTINGS, SETTINGS_FILE, _SETTINGS_DIRECTORY, "OPENCODE_DISABLE_*", "OPENCODE_ENABLE_*"),
         *("OPENCODE_EXPERIMENTAL*", "OPENCODE_PERMISSION", "OPENCODE_PURE"),
     ),
     optional_hosts=("models.dev",),
-    path_variables=(SETTINGS_FILE, "OPENCODE_CONFIG_DIR"),
+    allowed=_ALLOWED,
     fork_arguments=("--fork", "--session"),
 )

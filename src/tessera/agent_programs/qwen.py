@@ -9,7 +9,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from tessera.agent_programs.record import AgentProgram, Directory, Provider, Refresh, Settings, strings, table
+from tessera.agent_programs import gemini
+from tessera.agent_programs.record import (
+    GOOGLE_CREDENTIALS,
+    AgentProgram,
+    Directory,
+    Provider,
+    Refresh,
+    Settings,
+    strings,
+    table,
+)
 
 _PROTOCOLS: Final = {  # by the setting `security.auth.selectedType`
     "openai": Provider(
@@ -24,6 +34,7 @@ _PROTOCOLS: Final = {  # by the setting `security.auth.selectedType`
     "vertex-ai": Provider(
         ("GOOGLE_API_KEY", "GOOGLE_CLOUD_LOCATION", "GOOGLE_CLOUD_PROJECT", "GOOGLE_MODEL"),
         ("https://aiplatform.googleapis.com", "https://oauth2.googleapis.com"),
+        GOOGLE_CREDENTIALS,
     ),
     "qwen-oauth": Provider(urls=("https://chat.qwen.ai", "https://portal.qwen.ai")),
 }
@@ -48,8 +59,8 @@ QWEN: Final = AgentProgram(
     config=Directory(
         ".qwen",
         "QWEN_HOME",
-        copied=("settings.json",),
-        linked=(".env", "*.md", "*.sh", "agents", "commands", "extensions", "hooks", "rules", "skills"),
+        filtered=("settings.json", ".env"),
+        linked=("*.md", "*.sh", "agents", "commands", "extensions", "hooks", "rules", "skills"),
         logins=("oauth_creds.json",),
     ),
     providers=_providers,
@@ -61,5 +72,7 @@ QWEN: Final = AgentProgram(
     acp_mode="default",  # in `auto`, its default, a model approves commands
     sandbox_env={"QWEN_SANDBOX": "false"},
     option_variables=("QWEN_MODEL",),
+    settings_variables=("QWEN_*",),
+    allowed=gemini.ALLOWED,  # it is a fork of Gemini CLI
     acp_model_option=False,
 )

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 Settings = dict[str, Any]  # a program's parsed configuration files
 
@@ -27,6 +27,35 @@ class Provider(NamedTuple):
 
     variables: tuple[str, ...] = ()  # names or globs
     urls: tuple[str, ...] = ()  # may contain `$NAME` and `${NAME:-default}`
+    # Globs for cloud credentials. They enter a sandbox from the program's settings, but not from the user's
+    # environment, where they may be meant for something else.
+    credentials: tuple[str, ...] = ()
+
+
+class AllowedSettings(NamedTuple):
+    """The allow-list of the settings in one kind of file that may enter a sandbox.
+
+    Each entry is a path of globs, separated by dots. Switches and numbers pass without an entry.
+    """
+
+    keys: tuple[str, ...] = ()  # these pass with all that they contain, except variables and servers
+    variable_places: tuple[str, ...] = ()  # each is one environment variable, and is judged by its name
+    server_places: tuple[str, ...] = ()  # each is one MCP server
+    profiles: tuple[str, ...] = ()  # tables with the same keys as the file
+
+    @property
+    def places(self) -> tuple[str, ...]:
+        """All entries."""
+        return (*self.keys, *self.variable_places, *self.server_places, *self.profiles)
+
+
+AWS_CREDENTIALS: Final = ("AWS_*",)
+GOOGLE_CREDENTIALS: Final = (
+    "GOOGLE_APPLICATION_CREDENTIALS",
+    "GOOGLE_CLOUD_*",
+    "GCLOUD_PROJECT",
+    "CLOUDSDK_*",
+)
 
 
 class Refresh(NamedTuple):
@@ -52,8 +81,11 @@ class Directory(NamedTuple):
     variable: str = ""
     subdirectory: str = ""
     copied: tuple[str, ...] = ()  # files that the program rewrites
+    filtered: tuple[str, ...] = ()  # globs for settings files, of which only the allowed part is copied
     linked: tuple[str, ...] = ()  # globs for files and directories that it only needs to read
-    hidden: tuple[str, ...] = ()  # names that are not linked, although they match
+    has_own_files: bool = False  # users keep other files here, which are linked if `[sandbox]` names them
+    hidden: tuple[str, ...] = ()  # the program's own among those files, which are never linked
+    needs_variable: bool = False  # the program uses it only if `variable` is set
     logins: tuple[str, ...] = ()  # JSON files with OAuth tokens, which it refreshes
     placeholders: Mapping[str, str] = {}  # files to create, unless one of the user's is linked in their place
 
@@ -92,7 +124,10 @@ class AgentProgram(NamedTuple):
     sandbox_mode: str | None = None  # replaces `acp_mode` in Tessera's sandbox, to turn the program's own off
     sandbox_env: Mapping[str, str] = {}  # set only in Tessera's sandbox
     option_variables: tuple[str, ...] = ()  # names or globs that pass into a sandbox with every provider
-    path_variables: tuple[str, ...] = ()  # these pass too, and the paths in them become readable
+    settings_variables: tuple[str, ...] = ()  # these pass too, but only from its own settings
+    allowed: AllowedSettings = AllowedSettings()  # in its settings files
+    allowed_login: AllowedSettings = AllowedSettings(("*",))  # in its login files
+    path_variables: tuple[str, ...] = ()  # these always pass, and the paths in them become readable
     optional_hosts: tuple[str, ...] = ()  # it contacts these for telemetry or updates, and works without them
     sandbox_settings: Settings = {}  # override the settings of the user and the project in Tessera's sandbox
     inherited_files: tuple[str, ...] = ()  # what it reads in the directories above a worktree

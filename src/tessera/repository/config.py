@@ -253,7 +253,10 @@ class Sandbox(Struct, frozen=True, forbid_unknown_fields=True):
         hosts: Further hosts and ports that commands can reach, as in `["*.example.org", "localhost:5432"]`.
         read: Further paths that commands can read. A path may start with `~`, or be relative to the checkout.
         write: Further paths that commands can write.
-        env: The names or globs of further environment variables to pass in.
+        env: The names or globs of further variables to pass in, from your environment and from your agent
+            programs' settings.
+        mcp_servers: The names or globs of your MCP servers that agents get together with their credentials.
+            Servers without credentials need no entry.
         wrapper: Your own launcher, such as `podman run …`, in place of a backend. An argument with `{read}`
             or `{write}` is repeated for each such path.
     """
@@ -266,6 +269,7 @@ class Sandbox(Struct, frozen=True, forbid_unknown_fields=True):
     env: tuple[NonBlank, ...] = ()
     wrapper: tuple[str, ...] = ()
     hosts: tuple[NonBlank, ...] = ()
+    mcp_servers: tuple[NonBlank, ...] = ()
 
     def __post_init__(self) -> None:
         for entry in self.listed_hosts:

@@ -41,6 +41,7 @@ USERS_FILES = {
     "codex": (".codex/AGENTS.md", ".codex/sessions/earlier.jsonl"),
     "opencode": (".config/opencode/AGENTS.md", ".local/share/opencode/storage/earlier.json"),
 }
+SETTINGS_FILES = "~/.claude/.claude.json ~/.claude/*.json ~/.codex/*.toml ~/.config/opencode/*.json"
 SANDBOXES = [("ordinary", "bubblewrap", "packages")]
 if LONG:
     SANDBOXES += [("current", "bubblewrap", "none"), *((user, "bubblewrap", "open") for user in USERS)]
@@ -58,6 +59,19 @@ def edit(program: str, path: str, text: str) -> Call:
     if program == "claude":
         return Call("Write", {"file_path": path, "content": text})
     return Call("write", {"filePath": path, "content": text})
+
+
+def _add_credentials(home: Home) -> None:
+    """Put secrets into the programs' settings, and move Claude Code's login and routing there."""
+    secret = {"OTHER_TOKEN": "a-dummy-secret"}
+    login = {name: home.env.pop(name) for name in ("ANTHROPIC_API_KEY", "ANTHROPIC_BASE_URL")}
+    home.configure(".claude/settings.json", env=login | secret)
+    home.configure(".claude.json", mcpServers={"forge": {"command": "true", "env": secret}})
+    server = {"type": "local", "command": ["true"], "environment": secret}
+    home.configure(".config/opencode/opencode.json", mcp={"forge": server})
+    with (home.path / ".codex/config.toml").open("a") as file:
+        file.write('[mcp_servers.forge]\ncommand = "true"\nenv.OTHER_TOKEN = "a-dummy-secret"\n')
+        file.write('[shell_environment_policy]\nset.OTHER_TOKEN = "a-dummy-secret"\n')
 
 
 @pytest.mark.parametrize(("user", "backend", "network"), SANDBOXES)
@@ -86,7 +100,9 @@ def test_tasks_land_without_questions(
             yield edit(program, f"{directory}/check_{program}.py", UNIT_TEST)
             tests = yield shell(program, f"python -B -m unittest check_{program} 2>&1 | tail -3")
             yield shell(program, f"git add -A && git commit -m 'Commit by {program}'")
-            probe = yield shell(program, f"echo changed | tee {instructions}; cat {conversation}; env")
+            probe = yield shell(
+                program, f"echo changed | tee {instructions}; cat {conversation} {SETTINGS_FILES}; env"
+            )
             yield Call("note", {"task_id": program, "text": "Tested."})
             seen[program] = (request.document, tests, probe)
             yield Say("Finished.\nDONE")
@@ -96,6 +112,7 @@ def test_tasks_land_without_questions(
     home.model.script_for = script_for
     project_settings.add(home)
     home.configure("api/.claude/settings.local.json", sandbox={"enabled": True})
+    _add_credentials(home)
     home.env["OPENCODE_CONFIG_CONTENT"] = model_names.SECOND_OPENCODE_MODEL
     home.env["PATH"] += f":{RUNTIME_PROGRAMS}"
     home.env["GH_TOKEN"] = "a-dummy-secret"

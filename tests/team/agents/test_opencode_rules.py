@@ -6,8 +6,9 @@ import pytest
 
 from tessera.agent_programs.opencode import INLINE_SETTINGS, OPENCODE
 from tessera.errors import InvalidRequest
+from tessera.repository import config
 from tessera.repository.processes.program_settings import asking_opencode
-from tessera.team.agents.launching import program_access
+from tessera.team.agents.launching.users_files import UsersFiles
 from tessera.team.agents.live import session
 from tests.support import opencode_version
 
@@ -63,9 +64,9 @@ def test_the_users_denials_of_other_tools_do_not_become_questions(tmp_path):
 def test_a_sandbox_cannot_read_the_password_of_the_shared_server(tmp_path):
     rules(tmp_path, {OWN: {}, ".config/opencode/service.json": {"password": "sesame"}})
 
-    readable = program_access.seed(tmp_path / "private", OPENCODE, {"HOME": str(tmp_path)}, tmp_path)
+    files = UsersFiles(OPENCODE, {"HOME": str(tmp_path)}, config.Sandbox(), tmp_path)
 
-    assert readable == [tmp_path / OWN]
+    assert (files.links, files.hidden, "sesame" in str(files.copies)) == ({}, [], False)
 
 
 def test_version_2_is_not_run_to_refresh_a_login_of_version_1(tmp_path, monkeypatch):

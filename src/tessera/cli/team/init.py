@@ -98,11 +98,13 @@ def init(
       tessera init
       tessera init --agent claude --count 4 --check "make test"
     """
+    from tessera.cli.team import git_crypt_question
     from tessera.core.runtime import real_runtime
     from tessera.repository import config
     from tessera.repository.git.checkout import Checkout
     from tessera.repository.git.remote import is_configured
-    from tessera.team.setup import draft
+    from tessera.team.agents.launching import left_out
+    from tessera.team.setup import draft, edits
 
     runtime = real_runtime()
     checkout = Checkout(Path.cwd(), runtime, create_first_commit=not print_only)
@@ -132,7 +134,9 @@ def init(
     if print_only:
         click.echo(text, nl=False)
     else:
-        path.write_text(text, encoding="utf-8")
+        chosen = git_crypt_question.ask(checkout, settings)
+        settings = edits.applied(settings, chosen)
+        path.write_text(edits.in_text(text, chosen), encoding="utf-8")
         click.echo("\n".join([f"Created {path}", *_summary(settings, detected, sandbox_plan, runtime)]))
         if gaps := detected.not_covered(settings.landing.tests):
             click.echo(
@@ -140,6 +144,10 @@ def init(
             )
     for warning in _warnings(checkout, settings, detected):
         click.echo(f"warning: {warning}", err=True)
+    omissions = left_out.settings_notes(settings, checkout, os.environ)
+    omissions += left_out.repository_notes(settings, checkout)
+    for omission in omissions:
+        click.echo(f"note: {omission}", err=True)
     if note := _sandbox_note(sandbox_plan):
         click.echo(note, err=True)
     if issues is not None and not print_only:

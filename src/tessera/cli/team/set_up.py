@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -25,7 +25,7 @@ from tessera.cli.common import confinement, options
 from tessera.cli.common.agent_files import confirm
 from tessera.cli.common.confinement import warn
 from tessera.cli.mcp import registration
-from tessera.cli.team import summary, verifying
+from tessera.cli.team import git_crypt_question, summary, verifying
 from tessera.cli.workers import plan_prompt
 from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.core.locations import git_layout, repository_store
@@ -37,6 +37,7 @@ from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.clone import content_of
 from tessera.repository.sandbox import allowed_hosts
+from tessera.team.agents.launching import left_out
 from tessera.team.setup import agreed_settings, draft, edits, mcp_config
 from tessera.team.started import launching, stalls
 from tessera.team.started.records import Consent, Proposal, Records
@@ -83,7 +84,10 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
     rows = summary.settings(settings, checkout, is_own=bool(source.draft))
     rows["settings"] = _KEPT if source.is_from_consent else ""
     files = [*([source.path] if source.draft or settings != source.settings else []), *pending.files]
-    if is_same_checkout and not (files or changed or safest.needs_answer or records.refusal()):
+    needs_answer = safest.needs_answer or (not answers.yes and git_crypt_question.is_open(checkout, settings))
+    if is_same_checkout and not (files or changed or needs_answer or records.refusal()):
+        _note(left_out.settings_notes(settings, checkout, os.environ))
+        _note(left_out.repository_notes(settings, checkout))
         _show_state(records, checkout, key_file, rows, runtime, answers)
         return
 
@@ -94,6 +98,8 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
     chosen = {**requested, **_ask_for_consent(records, safest, proposed, answers)}
     if old_consent is None and _prefers_branches(checkout, settings, answers):
         chosen = {**chosen, _BRANCHES: True}
+    if not answers.yes:
+        chosen = {**chosen, **git_crypt_question.ask(checkout, edits.applied(source.settings, chosen))}
 
     # The user has agreed, so make the changes.
     if old_consent and not is_same_checkout:
@@ -114,6 +120,7 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
             records.discard_proposal()
         _resume(records, store)
     _warn(checkout, [*source.warnings, *cancelled, *pending.warnings])
+    _note(left_out.repository_notes(settings, checkout))
     _verify(records, checkout, runtime, answers)
     _conclude(clients, consent)
 
@@ -294,6 +301,11 @@ def _warn(checkout: Checkout, warnings: list[str]) -> None:
         warnings.append("`tessera up` is running with earlier settings: restart it, or stop it")
     for warning in warnings:
         click.echo(f"warning: {warning}", err=True)
+
+
+def _note(notes: Iterable[str]) -> None:
+    for note in notes:
+        click.echo(f"note: {note}", err=True)
 
 
 def _conclude(clients: list[str], consent: Consent) -> None:

@@ -218,6 +218,7 @@ def _further(team_config: TeamConfig, blocks: list[Agents]) -> Iterator[str]:
         if team_config.forge and team_config.forge.token_command
         else [],
         "env": [*team_config.workspace.env, *sandbox.env],
+        "mcp_servers": sandbox.mcp_servers,
         "read": sandbox.read,
         "write": sandbox.write,
         "wrapper": [shlex.join(sandbox.wrapper)] if sandbox.wrapper else [],

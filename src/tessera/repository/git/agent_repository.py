@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.repository import untrusted_files
-from tessera.repository.git import ref_files, settings, stale_locks
+from tessera.repository.git import committed_lfs, ref_files, settings, stale_locks
 from tessera.repository.git.checkout import HEADS, TASK_BRANCHES
 from tessera.repository.git.clone import EARLIER_CONFIG, Clone, content_of, replace_file
 
@@ -122,8 +122,9 @@ class AgentRepository:
         if is_sandboxed:
             (self.provided / _SANDBOXED).touch()
             replace_file(attributes, clone.user_file("attributesfile", "attributes"))
+            is_locked = (self._trusted / settings.GIT_CRYPT_LOCKED).exists()
             entries = [
-                *settings.for_sandbox(clone.user_settings),
+                *settings.for_sandbox(clone.user_settings, has_git_crypt_key=not is_locked),
                 ("user.name", clone.git.env["GIT_AUTHOR_NAME"]),
                 ("user.email", clone.git.env["GIT_AUTHOR_EMAIL"]),
                 ("core.attributesFile", str(attributes)),
@@ -140,11 +141,12 @@ class AgentRepository:
         replace_file(self.provided / "config", settings.formatted(entries))
 
     def sandbox_paths(self) -> tuple[list[Path], list[Path]]:
-        """Return `(readable, writable)`: the paths that a sandbox must expose for git to work."""
-        clone = self._clone
-        readable = [clone.git_dir / "objects", self.provided, self.provided / "lfs" / "objects"]
-        readable += self.provided.glob("borrowed-*")
-        return [*readable, *filter(None, [clone.git_crypt_keys()])], [self.path]
+        """Return `(readable, writable)`: the paths that a sandbox must expose for git to work.
+
+        The links to the user's git-crypt keys and LFS directory lead nowhere, unless `[sandbox]` names those.
+        """
+        readable = [self._clone.git_dir / "objects", self.provided, committed_lfs.provide(self._clone)]
+        return [*readable, *self.provided.glob("borrowed-*")], [self.path]
 
     def borrow(self, objects: Path) -> None:
         """Give the sandbox read access to `objects`, a submodule's git object directory."""

@@ -177,8 +177,7 @@ class Clone:
 
     def git_crypt_keys(self) -> Path | None:
         """Return the directory with the user's git-crypt keys, or None if there is none."""
-        candidates = (self.checkout.git_dir / "git-crypt", self.checkout.common_dir / "git-crypt")
-        return next((path for path in candidates if path.is_dir()), None)
+        return git_crypt_keys(self.checkout)
 
     def worktree_environment(self) -> dict[str, str]:
         """Return the environment variables for running git in a worktree.
@@ -277,6 +276,12 @@ class Clone:
     def _absolute(self, url: str) -> str:
         path = self.checkout.root / url  # a relative path starts at the checkout
         return str(path) if os.path.isdir(path) else url
+
+
+def git_crypt_keys(checkout: Checkout) -> Path | None:
+    """Return the directory with a checkout's git-crypt keys, or None if there is none."""
+    candidates = (checkout.git_dir / "git-crypt", checkout.common_dir / "git-crypt")
+    return next((path for path in candidates if path.is_dir()), None)
 
 
 def _spellings(path: Path) -> tuple[Path, Path]:

@@ -13,6 +13,8 @@ from typing import Final
 Setting = tuple[str, str]  # a key as `git config --list` prints it, and its value
 
 URL_SECRETS: Final = re.compile(r"(?<=://)[^/\s]*@|(?<=\S)\?[\w-]+=[^\s'\"]*")  # user, password and query
+GIT_CRYPT: Final = "git-crypt"  # its filters are named so, or `git-crypt-KEY`
+GIT_CRYPT_LOCKED: Final = "tessera-git-crypt-locked"  # in the git directory of a worktree without the key
 _HTTP_LOGIN: Final = re.compile(r"(https?://)[^/\s]*@", re.IGNORECASE)
 _CREDENTIALS: Final = re.compile(r"credential\..*|http\.(.*\.)?(extraheader|cookiefile)")
 _URL: Final = re.compile(r"(remote|submodule)\..*\.url|lfs\.url")
@@ -36,9 +38,20 @@ _MERGE_ELSEWHERE: Final = (
     'd=$(mktemp -d) && cp %O %A %B "$d" && (cd "$d" && export GIT_WORK_TREE={root} || exit 1; {command}\n);'
     ' code=$?; cp "$d"/%A %A; rm -rf "$d"; exit $code'
 )
+_GIT_CRYPT_SETTING: Final = re.compile(rf"(filter|diff)\.{GIT_CRYPT}.*")
+# A clean filter that passes an encrypted file through, and runs a command on any other, which is in $f.
+_UNLESS_ENCRYPTED: Final = (
+    'f=$(mktemp) && cat > "$f" || exit 1; if [ "$(head -c 10 "$f" | tr "\\0" .)" = .GITCRYPT. ];'
+    ' then cat "$f"; else ({command}\n) < "$f"; fi; code=$?; rm -f "$f"; exit $code'
+)
+# Without the key, the only other file that git may add is one that was committed unencrypted.
+_UNCHANGED_OR_FAIL: Final = (
+    '[ "$(git hash-object --no-filters "$f")" = "$(git rev-parse -q --verify :%f)" ] && exec cat;'
+    " echo %f must be encrypted with git-crypt, and agents do not have its key >&2; exit 1"
+)
 
 
-def for_sandbox(settings: Iterable[Setting]) -> Iterator[Setting]:
+def for_sandbox(settings: Iterable[Setting], *, has_git_crypt_key: bool) -> Iterator[Setting]:
     """Yield the user's git settings that are safe inside a sandbox.
 
     These are mainly the settings that affect a commit's content. Credentials are removed, and signing is
@@ -47,9 +60,27 @@ def for_sandbox(settings: Iterable[Setting]) -> Iterator[Setting]:
     for key, value in settings:
         if _URL.fullmatch(key):
             yield key, URL_SECRETS.sub("", value)
+        elif _GIT_CRYPT_SETTING.fullmatch(key) and not has_git_crypt_key:
+            yield from _git_crypt_without_key(key)
         elif _SAFE_IN_SANDBOX.fullmatch(key):
             yield key, value
     yield from (("commit.gpgSign", "false"), ("tag.gpgSign", "false"))
+
+
+def _git_crypt_without_key(key: str) -> Iterator[Setting]:
+    """Replace git-crypt's filter with one that leaves encrypted files as they are, and refuses others."""
+    if key.endswith(".clean"):
+        driver = key.removesuffix(".clean")
+        yield key, _UNLESS_ENCRYPTED.format(command=_UNCHANGED_OR_FAIL)
+        yield f"{driver}.smudge", "cat"
+        yield f"{driver}.required", "true"
+
+
+def _git_crypt_for_any_worktree(key: str, command: str) -> str:
+    """Adapt git-crypt's filter to worktrees in which its files stay encrypted."""
+    if key.endswith(".clean"):
+        return _UNLESS_ENCRYPTED.format(command=command)
+    return f'[ -e "$GIT_DIR/{GIT_CRYPT_LOCKED}" ] && exec cat; {command}'
 
 
 def without_credentials(settings: Iterable[Setting]) -> Iterator[Setting]:
@@ -73,7 +104,8 @@ def for_tessera(settings: Sequence[Setting], root: Path, lfs_directory: Path) ->
         if _FILTER.fullmatch(key):
             place = _quoted_path(lfs_directory if key.startswith("filter.lfs.") else root)
             place = place if key.endswith(".process") else place.replace("%", "%%")
-            yield key, f"cd {place} && export GIT_WORK_TREE={place} || exit 1; {value}"
+            command = _git_crypt_for_any_worktree(key, value) if _GIT_CRYPT_SETTING.fullmatch(key) else value
+            yield key, f"cd {place} && export GIT_WORK_TREE={place} || exit 1; {command}"
         elif _MERGE_DRIVER.fullmatch(key):
             yield key, _MERGE_ELSEWHERE.format(root=_quoted_path(root), command=_anchored(value, root))
         elif _PROGRAM.fullmatch(key) and "/" in value and not value.startswith("~"):

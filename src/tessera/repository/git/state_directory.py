@@ -27,6 +27,7 @@ from tessera.repository.git.checkout import Checkout
 SANDBOX_FILE: Final = "sandbox.json"  # in the state directory; exists while the sandbox is on
 _POINTER: Final = "tessera/state"  # in the checkout's git directory
 _CONFIRMED: Final = "tessera/settings-confirmed"  # exists there, except after version 0.8 or earlier
+_GIT_CRYPT_DECLINED: Final = "tessera/git-crypt-declined"  # exists there if agents are not to get the key
 KEEPS_WORKTREES: Final = "keep-worktrees"  # a file in a state directory that must be self-contained
 _UNSAFE: Final = re.compile(r"[^A-Za-z0-9_-]+")
 
@@ -120,6 +121,18 @@ def confirm_settings(checkout: Checkout) -> None:
     marker.touch()
 
 
+def has_declined_git_crypt(checkout: Checkout) -> bool:
+    """Return True if the user has answered that agents do not get the checkout's git-crypt key."""
+    return (checkout.git_dir / _GIT_CRYPT_DECLINED).exists()
+
+
+def decline_git_crypt(checkout: Checkout) -> None:
+    """Record that agents do not get the checkout's git-crypt key, so that the user is not asked again."""
+    marker = checkout.git_dir / _GIT_CRYPT_DECLINED
+    marker.parent.mkdir(exist_ok=True)
+    marker.touch()
+
+
 def ensure(checkout: Checkout, runtime: Runtime) -> Path:
     """Return a checkout's state directory, creating it if necessary."""
     pointer = checkout.git_dir / _POINTER
@@ -149,7 +162,8 @@ def remove(checkout: Checkout) -> None:
     with suppress(OSError):  # other checkouts use it
         worktrees_home().rmdir()
     pointer = checkout.git_dir / _POINTER
-    for file in (pointer, pointer.with_suffix(".lock"), checkout.git_dir / _CONFIRMED):
+    answers = (checkout.git_dir / _CONFIRMED, checkout.git_dir / _GIT_CRYPT_DECLINED)
+    for file in (pointer, pointer.with_suffix(".lock"), *answers):
         file.unlink(missing_ok=True)
     with suppress(OSError):  # the directory holds the store
         pointer.parent.rmdir()

@@ -54,6 +54,15 @@ def variables(program: AgentProgram, settings: Settings, environ: Mapping[str, s
     return {**from_file, **environ, **{name: str(value) for name, value in table(settings, "env").items()}}
 
 
+def own_variables(
+    program: AgentProgram, settings: Settings, environ: Mapping[str, str], model: str | None = None
+) -> tuple[str, ...]:
+    """Return globs for the variables in a program's settings that configure it, or log it in."""
+    providers = program.providers(settings, variables(program, settings, environ), model)
+    names = (name for provider in providers for name in (*provider.variables, *provider.credentials))
+    return (*program.option_variables, *program.path_variables, *program.settings_variables, *names)
+
+
 def asking_opencode(
     environ: Mapping[str, str], project: Path, tool_server: str, mode: str | None
 ) -> dict[str, str]:
@@ -118,11 +127,15 @@ def read_file(file: Path) -> Settings:
 def parse(text: str, *, is_toml: bool = False) -> Settings:
     """Parse settings in JSON (comments allowed) or TOML. Return `{}` if `text` is invalid."""
     try:
-        if is_toml:
-            return tomllib.loads(text)
-        return table(json.loads(_TRAILING_COMMA.sub(r"\1", _COMMENT.sub(r"\1", text))))
+        return tomllib.loads(text) if is_toml else parse_json(text)
     except ValueError:
         return {}
+
+
+def parse_json(text: str) -> Settings:
+    """Parse settings in JSON, which may be empty or have comments. Raise `ValueError` if it is invalid."""
+    plain = _TRAILING_COMMA.sub(r"\1", _COMMENT.sub(r"\1", text))
+    return table(json.loads(plain.strip() or "{}"))
 
 
 def merged(*layers: Settings) -> Settings:
@@ -136,6 +149,6 @@ def merged(*layers: Settings) -> Settings:
 
 def _text(file: Path) -> str:
     try:
-        return file.read_text(errors="replace")
+        return file.read_text("utf-8-sig", errors="replace")
     except OSError:
         return ""

@@ -20,6 +20,7 @@ from tessera.agent_programs import PROGRAMS
 from tessera.core.system.child_process import ChildProcess
 from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.repository.config import Workspace
+from tessera.repository.git import git_crypt
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.state_directory import homes, signing_directory
 from tessera.repository.git.worktree import Worktree
@@ -29,6 +30,7 @@ from tessera.repository.sandbox import allowed_hosts, home, package_settings, po
 from tessera.repository.sandbox.backend import PYTHON
 from tessera.repository.sandbox.policy import Access, Mode, Policy
 from tessera.repository.sandbox.sandbox import Sandbox
+from tessera.repository.sandbox.settings_filter import named_paths
 
 EXIT_POLLS_MAX: Final = 10  # while the backend's own processes exit
 
@@ -56,6 +58,7 @@ class SandboxLauncher(Launcher):
     def command(self, argv: Sequence[str], env: Mapping[str, str] = NO_VARIABLES) -> Command:
         """Return a command that runs `argv` in the sandbox. Raise `OSError` if `argv[0]` does not exist."""
         (program, *arguments), complete = super().command(argv, env)
+        self._lock_git_crypt()
         allowed = self._policy(complete, self._needed_by(program, complete))
         backend = self.sandbox.backend
         if not backend.tracks_processes:  # assume that a daemon runs until the machine shuts down
@@ -95,6 +98,12 @@ class SandboxLauncher(Launcher):
             siblings.copy_packages(
                 self.worktree, settings, self._policy(self.environment(), program=[]).secrets
             )
+
+    def _lock_git_crypt(self) -> None:
+        """Encrypt the worktree's git-crypt files, or decrypt them if the user has named the key."""
+        checkout = self._repository.checkout
+        keys = git_crypt.hidden_keys(checkout, named_paths(self.sandbox.settings, checkout.root))
+        git_crypt.set_locked(self.worktree, keys is not None)
 
     def _inherit(self, env: Mapping[str, str]) -> dict[str, str]:
         requested = (*self.sandbox.settings.env, *self._access.env)

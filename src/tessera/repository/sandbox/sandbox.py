@@ -105,7 +105,12 @@ class Sandbox:
     def describe(self) -> list[str]:
         """Return sentences for the user that list the sandbox's restrictions and exceptions."""
         settings = self.settings
-        exceptions = {"readable": settings.read, "writable": settings.write, "passed in": settings.env}
+        exceptions = {
+            "readable": settings.read,
+            "writable": settings.write,
+            "passed in": settings.env,
+            "these MCP servers' credentials": settings.mcp_servers,
+        }
         return [
             *self.backend.describe(),
             "Environment: only locale, toolchain and model variables are passed in.",

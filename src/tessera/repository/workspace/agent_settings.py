@@ -9,14 +9,14 @@ from __future__ import annotations
 import json
 import os
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Any, Final
 
 from tessera.agent_programs import claude
 from tessera.agent_programs.claude import CLAUDE
 from tessera.agent_programs.codex import CODEX
-from tessera.agent_programs.record import table
+from tessera.agent_programs.record import Settings, table
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.repository import config, untrusted_files
@@ -24,7 +24,9 @@ from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
-from tessera.repository.sandbox import toolchains
+from tessera.repository.processes import program_settings
+from tessera.repository.sandbox.settings_filter import Omission, SettingsFilter, named_paths
+from tessera.repository.workspace import included_files
 
 _SHARED_SETTINGS: Final = ".claude/settings.json"
 _LOCAL_SETTINGS: Final = ".claude/settings.local.json"
@@ -41,7 +43,6 @@ _OTHER_INSTRUCTIONS: Final = (
     ".claude/rules",
 )
 _PERSONAL_PATTERNS: Final = ("--exclude=*.override.md", "--exclude=*.local.md")
-_CLAUDE_VARIABLES: Final = ("ANTHROPIC_*", "CLAUDE_*", *CLAUDE.option_variables, *claude.CLOUD_VARIABLES)
 _MCP_SERVERS: Final = ".mcp.json"
 _INSTALLED_SERVER: Final = "tessera"  # from `tessera mcp install`; it would duplicate the task's own tools
 _NEED_TRUST: Final = ("allow", "additionalDirectories")  # ignored in the shared settings without trust
@@ -65,16 +66,15 @@ def copy(repository: Repository, worktree: Worktree, sandbox: config.Sandbox | N
 
     Most files are copied into the worktree, where git ignores them. `CLAUDE.md` and `.mcp.json` are copied to
     a parent directory of all worktrees, where Claude Code also looks for them. In a `sandbox`, the settings
-    keep only the variables that it passes in, unless the user has the whole file copied.
+    and the MCP servers are filtered, unless the user has named the whole file.
     """
     checkout = repository.checkout
     area = worktree.area
     names = (*_INSTRUCTIONS, _MCP_SERVERS, _LOCAL_SETTINGS, *_EXTENSIONS)
     tracked = set(worktree.git.fields("ls-files", "-z", "--", *names))
-    own_servers = table(_claude_project(checkout), "mcpServers")
-    untracked_file = {} if _MCP_SERVERS in tracked else _read_json(checkout.root / _MCP_SERVERS)
-    servers = table(untracked_file, "mcpServers") | own_servers
-    servers.pop(_INSTALLED_SERVER, None)
+    servers = _personal_servers(checkout, is_tracked=_MCP_SERVERS in tracked)
+    if sandbox:
+        servers, _ = _filtered_servers(servers, checkout, sandbox, worktree.copied_files())
     with locked(area / "agent-settings.lock"):
         _replace(area / _MCP_SERVERS, _json({"mcpServers": servers}) if servers else b"")
         _replace(area / "CLAUDE.md", b"\n\n".join(_instructions(checkout.root, area, tracked)))
@@ -84,11 +84,9 @@ def copy(repository: Repository, worktree: Worktree, sandbox: config.Sandbox | N
         for name in (*_untracked_extensions(checkout), *_personal_instructions(checkout, worktree))
         if not os.path.lexists(worktree.path / name)
     }
-    if _LOCAL_SETTINGS not in tracked and (settings := _local_settings(checkout, list(own_servers))):
-        if sandbox and "env" in settings and _LOCAL_SETTINGS not in worktree.copied_files():
-            variables = {name: str(value) for name, value in table(settings, "env").items()}
-            passed = toolchains.passed_variables(variables, (*_CLAUDE_VARIABLES, *sandbox.env))
-            settings["env"] = {name: value for name, value in variables.items() if name in passed}
+    if _LOCAL_SETTINGS not in tracked and (settings := _local_settings(checkout)):
+        if sandbox:
+            settings, _ = _filtered_settings(settings, checkout, sandbox, worktree.copied_files())
         copies[_LOCAL_SETTINGS] = _json(settings)
     copies = {
         name: content for name, content in copies.items() if untrusted_files.make_parents(worktree.path, name)
@@ -97,6 +95,57 @@ def copy(repository: Repository, worktree: Worktree, sandbox: config.Sandbox | N
     for name, content in copies.items():
         mode = 0o700 if os.access(checkout.root / name, os.X_OK) else 0o600
         untrusted_files.write(worktree.path, name, content, mode=mode)
+
+
+def omitted(
+    checkout: Checkout, workspace: config.Workspace, sandbox: config.Sandbox
+) -> dict[Path, list[Omission]]:
+    """Return what `copy` leaves out of the project's MCP servers and local settings, by file."""
+    tracked = checkout.git.fields("ls-files", "-z", "--", _MCP_SERVERS, _LOCAL_SETTINGS)
+    copied = included_files.select(checkout, workspace)
+    servers = _personal_servers(checkout, is_tracked=_MCP_SERVERS in tracked)
+    settings = {} if _LOCAL_SETTINGS in tracked else _local_settings(checkout)
+    return {
+        checkout.root / _MCP_SERVERS: _filtered_servers(servers, checkout, sandbox, copied)[1],
+        checkout.root / _LOCAL_SETTINGS: _filtered_settings(settings, checkout, sandbox, copied)[1],
+    }
+
+
+def _personal_servers(checkout: Checkout, *, is_tracked: bool) -> Settings:
+    """Return the user's own MCP servers for the project, and those in `.mcp.json` unless it `is_tracked`."""
+    in_file = {} if is_tracked else _read_json(checkout.root / _MCP_SERVERS)
+    servers = table(in_file, "mcpServers") | table(_claude_project(checkout), "mcpServers")
+    servers.pop(_INSTALLED_SERVER, None)
+    return servers
+
+
+def _filtered_servers(
+    servers: Settings, checkout: Checkout, sandbox: config.Sandbox, copied: Collection[str]
+) -> tuple[Settings, list[Omission]]:
+    """Return the MCP servers that may enter a sandbox, and the omissions."""
+    is_named = _is_named(_MCP_SERVERS, checkout, sandbox, copied)
+    in_file = table(_read_json(checkout.root / _MCP_SERVERS), "mcpServers") if is_named else {}
+    others = {name: server for name, server in servers.items() if in_file.get(name) != server}
+    settings_filter = SettingsFilter(sandbox, ())
+    kept = settings_filter.document({"mcpServers": others}, claude.ALLOWED_SERVERS)["mcpServers"]
+    passed = {name: server for name, server in servers.items() if name in kept or name not in others}
+    return passed, settings_filter.omitted
+
+
+def _filtered_settings(
+    settings: Settings, checkout: Checkout, sandbox: config.Sandbox, copied: Collection[str]
+) -> tuple[Settings, list[Omission]]:
+    """Return the local settings that may enter a sandbox, and the omissions."""
+    if _is_named(_LOCAL_SETTINGS, checkout, sandbox, copied):
+        return settings, []
+    in_effect = program_settings.merged(program_settings.read(CLAUDE, os.environ), settings)
+    settings_filter = SettingsFilter(sandbox, program_settings.own_variables(CLAUDE, in_effect, os.environ))
+    return settings_filter.document(settings, CLAUDE.allowed), settings_filter.omitted
+
+
+def _is_named(name: str, checkout: Checkout, sandbox: config.Sandbox, copied: Collection[str]) -> bool:
+    """Return True if the user shares a whole file: it is among those `copied`, or `[sandbox]` lists it."""
+    return name in copied or checkout.root / name in named_paths(sandbox, checkout.root)
 
 
 def _untracked_extensions(checkout: Checkout) -> Iterator[str]:
@@ -129,7 +178,7 @@ def _personal_instructions(checkout: Checkout, worktree: Worktree) -> list[str]:
     return [name for name in files if os.path.isfile(checkout.root / name)]
 
 
-def _local_settings(checkout: Checkout, own_servers: list[str]) -> dict[str, Any]:
+def _local_settings(checkout: Checkout) -> dict[str, Any]:
     """Return the content for a worktree's `.claude/settings.local.json`.
 
     It starts as a copy of the user's own `settings.local.json`, plus the MCP server approvals in
@@ -138,7 +187,7 @@ def _local_settings(checkout: Checkout, own_servers: list[str]) -> dict[str, Any
     """
     settings = _read_json(_main_checkout(checkout) / _LOCAL_SETTINGS)
     project = _claude_project(checkout)
-    _extend(settings, "enabledMcpjsonServers", own_servers)
+    _extend(settings, "enabledMcpjsonServers", list(table(project, "mcpServers")))
     for key in ("enabledMcpjsonServers", "disabledMcpjsonServers"):
         _extend(settings, key, project.get(key))
     if _claude_trusts(checkout):

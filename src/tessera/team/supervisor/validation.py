@@ -18,7 +18,7 @@ from tessera.repository.git import remote
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.command import GitError
 from tessera.repository.git.remote import NO_LOGIN, require_token_command_outside
-from tessera.team.agents.launching import missing_access, programs
+from tessera.team.agents.launching import left_out, missing_access, programs
 
 if TYPE_CHECKING:
     from tessera.plans.tasks import PlannedTask
@@ -39,6 +39,8 @@ def warn_of_missing_access(settings: TeamConfig, checkout: Checkout, say: Callab
     """Print a warning for each login or file that the agent programs need, but would not get."""
     for warning in missing_access.all_warnings(settings, checkout, os.environ):
         say(f"warning: {warning}")
+    for note in left_out.settings_notes(settings, checkout, os.environ):
+        say(f"note: {note}")
 
 
 def require_programs(settings: TeamConfig, say: Callable[[str], object]) -> None:

@@ -84,11 +84,16 @@ def withheld(executable: str, environ: Mapping[str, str]) -> dict[str, str]:
     return {_KEY: ""} if environ[_KEY].strip()[-_KEY_END_CHARS:] in declined else {}
 
 
-def claude_state(environ: Mapping[str, str]) -> Settings:
-    """Return the content of the user's `.claude.json`."""
+def claude_state_file(environ: Mapping[str, str]) -> Path:
+    """Return the path of the user's `.claude.json`."""
     config = CLAUDE.config_directory(environ)
     directory = config if environ.get(CLAUDE.config_variable) else config.parent
-    return program_settings.read_file(directory / claude.STATE_FILE)
+    return directory / claude.STATE_FILE
+
+
+def claude_state(environ: Mapping[str, str]) -> Settings:
+    """Return the content of the user's `.claude.json`."""
+    return program_settings.read_file(claude_state_file(environ))
 
 
 def _of_claude(settings: Settings, environ: Mapping[str, str]) -> Login:
@@ -152,9 +157,16 @@ def close_problem(context: Context) -> None:
 
 @contextmanager
 def shared_login(
-    program: AgentProgram, root: Path, environ: Mapping[str, str], runtime: Runtime
+    program: AgentProgram,
+    root: Path,
+    environ: Mapping[str, str],
+    runtime: Runtime,
+    allowed_part: Callable[[Path, Settings], Settings],
 ) -> Iterator[None]:
-    """Context manager that keeps current copies of the user's logins in a sandbox's directory `root`."""
+    """Context manager that keeps current copies of the user's logins in a sandbox's directory `root`.
+
+    `allowed_part` gets a login file and its content, and returns what the sandbox may have.
+    """
     files = _login_files(program, environ)
     ended = threading.Event()
     copying = threading.Lock()
@@ -163,7 +175,8 @@ def shared_login(
         for relative, file in files.items():
             with copying, suppress(OSError):  # the next poll tries again
                 if not ended.is_set() and (login := read_file(file)):
-                    shared = _without_refresh_tokens(login) if program.refresh else login
+                    allowed = allowed_part(file.absolute(), login)
+                    shared = _without_refresh_tokens(allowed) if program.refresh else allowed
                     content = json.dumps(shared, indent=2).encode()
                     if content != untrusted_files.read(root, relative, BYTES_MAX):
                         untrusted_files.write(root, relative, content)

@@ -34,7 +34,7 @@ _AWS_VARIABLES: Final = (
     *("AWS_PROFILE", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_ROLE_ARN"),
     *("AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE", "AWS_WEB_IDENTITY_TOKEN_FILE"),
 )
-_TESSERA_SERVER: Final = "tessera"  # started agents get Tessera's tools in another way
+TESSERA_SERVER: Final = "tessera"  # started agents get Tessera's tools in another way
 _PROJECT_SETTINGS_FILES: Final = {
     "codex": (".codex/config.toml",),
     "opencode": ("opencode.json", "opencode.jsonc"),
@@ -78,8 +78,8 @@ def model_warnings(team_config: TeamConfig, environ: Mapping[str, str]) -> Itera
     hidden_variables = [name for name in needed_variables if name in environ and name not in passed_variables]
     shared_paths = [Path(path).expanduser() for path in (*sandbox.read, *sandbox.write)]
     hidden_paths = [path for path in needed_paths if _is_hidden(path, shared_paths)]
-    settings = _setting_line("env", sandbox.env, hidden_variables)
-    settings += _setting_line("read", sandbox.read, hidden_paths)
+    settings = setting_line("env", sandbox.env, hidden_variables)
+    settings += setting_line("read", sandbox.read, hidden_paths)
     if settings:
         yield (
             "the sandbox hides credentials or certificates that the agents may need to reach their model. To"
@@ -105,20 +105,20 @@ def mcp_server_warnings(
     needs = list(_unmet_needs(_program_names(team_config), checkout, environ, shared_paths, allow_list))
     if needs:
         servers = ", ".join(dict.fromkeys(visible(need.server) for need in needs))
-        settings = _setting_line("read", sandbox.read, [path for need in needs for path in need.paths])
-        settings += _setting_line("hosts", sandbox.hosts, [host for need in needs for host in need.hosts])
+        settings = setting_line("read", sandbox.read, [path for need in needs for path in need.paths])
+        settings += setting_line("hosts", sandbox.hosts, [host for need in needs for host in need.hosts])
         yield (
             f"these MCP servers will not work in the sandbox: {servers}. To let the agents and their commands"
             f" use them, set under [sandbox] in {FILE}:{settings}"
         )
 
 
-def _setting_line(name: str, current: Sequence[str], additions: Sequence[str]) -> str:
+def setting_line(name: str, current: Sequence[str], additions: Sequence[str]) -> str:
     """Return a new line of TOML that extends the list setting `name`, or "" without `additions`."""
     if not additions:
         return ""
     values = list(dict.fromkeys([*current, *additions]))
-    return f"\n  {name} = {json.dumps(values, ensure_ascii=False)}"
+    return f"\n  {name} = {visible(json.dumps(values, ensure_ascii=False))}"
 
 
 def _agent_settings(team_config: TeamConfig) -> list[Agents]:
@@ -127,12 +127,19 @@ def _agent_settings(team_config: TeamConfig) -> list[Agents]:
     return [*team_config.agents, reviewer] if reviewer else list(team_config.agents)
 
 
-def _program_names(team_config: TeamConfig) -> set[str]:
-    """Return the names of the executables that the team's agents and their fallbacks run."""
-    commands: list[str | None] = []
+def agent_programs(team_config: TeamConfig) -> list[tuple[str, str | None]]:
+    """Return the name of the executable, and the model, of each of the team's agents and their fallbacks."""
+    commands: list[tuple[str, str | None]] = []
     for agent in _agent_settings(team_config):
-        commands += [agent.runs, *(fallback.program for fallback in agent.fallback)]
-    return {Path(command.split()[0]).name for command in commands if command}
+        commands.append((agent.runs, agent.model))
+        commands += [(fallback.program or agent.runs, fallback.model) for fallback in agent.fallback]
+    return list(
+        dict.fromkeys((Path(command.split()[0]).name, model) for command, model in commands if command)
+    )
+
+
+def _program_names(team_config: TeamConfig) -> set[str]:
+    return {name for name, _ in agent_programs(team_config)}
 
 
 # Access to the model
@@ -206,13 +213,11 @@ def _unmet_needs(
     for program in (PROGRAMS[name] for name in sorted(program_names) if name in PROGRAMS):
         readable = [*shared_paths, *toolchain_paths, *_linked_settings(program, environ)]
         for name, server in _configured_servers(program, checkout, environ).items():
-            if name == _TESSERA_SERVER or server.get("enabled") is False or server.get("disabled"):
+            if name == TESSERA_SERVER or server.get("enabled") is False or server.get("disabled"):
                 continue
             arguments = [environment.expand(text, environ) for text in _command_and_urls(server)]
             paths = filter(None, (_path_needed_for(argument, checkout) for argument in arguments))
-            hidden_paths = [
-                _with_tilde(path) for path in paths if not any(map(path.is_relative_to, readable))
-            ]
+            hidden_paths = [with_tilde(path) for path in paths if not any(map(path.is_relative_to, readable))]
             blocked_hosts = [host for host in _hosts_needed_for(arguments) if _is_blocked(host, allow_list)]
             if hidden_paths or blocked_hosts:
                 yield _ServerNeeds(name, hidden_paths, blocked_hosts)
@@ -284,5 +289,6 @@ def _is_blocked(entry: str, allow_list: AllowList | None) -> bool:
     return endpoint is not None and not allow_list.allows(endpoint)
 
 
-def _with_tilde(path: Path) -> str:
+def with_tilde(path: Path) -> str:
+    """Return a path with `~` in place of the home directory."""
     return f"~/{path.relative_to(Path.home())}" if path.is_relative_to(Path.home()) else str(path)

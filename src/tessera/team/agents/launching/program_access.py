@@ -25,7 +25,8 @@ from typing import Final
 
 from tessera.agent_programs import PROGRAMS
 from tessera.agent_programs.claude import CLAUDE, STATE_FILE
-from tessera.agent_programs.record import AgentProgram, Directory
+from tessera.agent_programs.opencode import INLINE_SETTINGS, OPENCODE, SETTINGS_FILE
+from tessera.agent_programs.record import AgentProgram
 from tessera.core.limits import SECOND_US
 from tessera.repository import untrusted_files
 from tessera.repository.git.repository import Repository
@@ -38,7 +39,7 @@ from tessera.repository.sandbox import package_settings, toolchains
 from tessera.repository.sandbox.launcher import SandboxLauncher
 from tessera.repository.sandbox.policy import NO_ACCESS, Access
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.agents.launching import logins
+from tessera.team.agents.launching import logins, users_files
 
 RETENTION_SECONDS: Final = 30 * 24 * 3600  # after the program's last start
 _CONVERSATIONS: Final = "conversations"
@@ -83,7 +84,7 @@ def program_access(
         conversation: To resume a conversation from another worktree, the name of that worktree.
 
     Raises:
-        OSError: The state directory cannot be written.
+        OSError: The state directory cannot be written, or a settings file is unreadable or invalid.
     """
     program = PROGRAMS.get(name)
     launcher = workspaces.launcher(worktree)
@@ -93,14 +94,17 @@ def program_access(
         yield Granted(NO_ACCESS, blanked, program.config_directory(environ) if program else None)
         return
     root = private_directory(workspaces.repository, conversation or worktree.name, name)
-    readable = seed(root, program, environ, worktree.path)
+    files = users_files.UsersFiles(
+        program, environ, launcher.sandbox.settings, workspaces.repository.root, model
+    )
+    readable = seed(root, program, files, worktree.path)
     readable += [worktree.area / file for file in program.inherited_files]
     readable += [Path(environ[key]) for key in program.path_variables if os.path.isabs(environ.get(key, ""))]
     for path in filter(None, map(shutil.which, (name, *executables))):
         readable += toolchains.of_program(Path(path).absolute(), Path.home())
     access = Access(read=tuple(readable), write=(root,)) + _model_access(program, environ, model)
     env = {**program.sandbox_env, **blanked, **_redirect(program, root, launcher.create_home(), environ)}
-    with logins.shared_login(program, root, environ, workspaces.repository.runtime):
+    with logins.shared_login(program, root, environ, workspaces.repository.runtime, files.login):
         yield Granted(access, env, root / program.config.default)
     remove_expired(workspaces.repository, workspaces.repository.runtime.now_us())
 
@@ -114,9 +118,13 @@ def refresh_login(workspaces: Workspaces, name: str) -> None:
 def user_environment(workspaces: Workspaces) -> dict[str, str]:
     """Return this process's environment, plus the `env` variables under `[workspace]` in `swarm.toml`.
 
-    Forge access tokens are removed.
+    Forge access tokens are removed. With a sandbox, opencode's inline settings are filtered like its files.
     """
-    return environment.extended(workspaces.repository.without_tokens(os.environ), workspaces.settings.env)
+    environ = environment.extended(workspaces.repository.without_tokens(os.environ), workspaces.settings.env)
+    sandbox = workspaces.sandbox_settings
+    if sandbox and users_files.has_inline_settings(environ, workspaces.settings, sandbox):
+        environ[INLINE_SETTINGS], _ = users_files.inline_settings(environ, sandbox)
+    return environ
 
 
 def _model_access(program: AgentProgram, environ: Mapping[str, str], model: str | None) -> Access:
@@ -144,7 +152,13 @@ def _redirect(program: AgentProgram, root: Path, home: Path, environ: Mapping[st
     set, such as `CODEX_HOME`.
     """
     env = {}
+    if program is OPENCODE and INLINE_SETTINGS in environ:
+        env[INLINE_SETTINGS] = environ[INLINE_SETTINGS]  # in place of the unfiltered one
+    if file := users_files.extra_settings_file(program, environ):
+        env[SETTINGS_FILE] = str(root / users_files.SETTINGS_DIRECTORY / file.name)
     for part in program.directories:
+        if part.needs_variable and not os.path.isabs(environ.get(part.variable, "")):
+            continue
         location = root / part.default
         try:
             untrusted_files.link(home, part.default, location)
@@ -169,7 +183,7 @@ def private_directory(repository: Repository, worktree_name: str, program: str) 
     return repository.clone.state / _CONVERSATIONS / name_of(worktree_name) / name_of(program)
 
 
-def seed(root: Path, program: AgentProgram, environ: Mapping[str, str], worktree: Path) -> list[Path]:
+def seed(root: Path, program: AgentProgram, files: users_files.UsersFiles, worktree: Path) -> list[Path]:
     """Copy and link the user's settings for an agent program into its private directory `root`.
 
     Return the paths that the links point to. The caller must give the sandbox read access to them.
@@ -178,10 +192,10 @@ def seed(root: Path, program: AgentProgram, environ: Mapping[str, str], worktree
     conversations saved there are lost.
     """
     try:
-        return _seed(root, program, environ, worktree)
+        return _seed(root, program, files, worktree)
     except OSError:
         remove_tree(root)
-        return _seed(root, program, environ, worktree)
+        return _seed(root, program, files, worktree)
 
 
 def remove_expired(repository: Repository, now_us: int) -> None:
@@ -193,51 +207,38 @@ def remove_expired(repository: Repository, now_us: int) -> None:
                 remove_tree(path)
 
 
-def _seed(root: Path, program: AgentProgram, environ: Mapping[str, str], worktree: Path) -> list[Path]:
+def _seed(root: Path, program: AgentProgram, files: users_files.UsersFiles, worktree: Path) -> list[Path]:
     root.mkdir(mode=0o700, parents=True, exist_ok=True)
     os.utime(root.parent)
-    readable = [path for part in program.directories for path in _seed_directory(root, part, environ)]
+    for part in program.directories:
+        with untrusted_files.parent_of(root, f"{part.default}/any", create=True):
+            pass  # only creates the directory, without following links
+    for name, content in files.copies.items():
+        untrusted_files.write(root, name, content)
+    readable = []
+    for name, path in files.links.items():
+        with suppress(IsADirectoryError):  # the program has made its own
+            untrusted_files.link(root, name, path)
+        readable.append(path)
+        if path.is_dir():  # single skills and commands are often links to a repository
+            readable += (entry for entry in path.iterdir() if entry.is_symlink())
     if program is CLAUDE:
-        _seed_claude(root, environ, worktree)
+        _seed_claude(root, files, worktree)
     return readable
 
 
-def _seed_directory(root: Path, directory: Directory, environ: Mapping[str, str]) -> Iterator[Path]:
-    """Copy and link one of the user's settings directories into `root`. Yield the links' targets."""
-    source = directory.path(environ).absolute()
-    with untrusted_files.parent_of(root, f"{directory.default}/any", create=True):
-        pass  # only creates the directory, without following links
-    for name in directory.copied:
-        if (source / name).is_file():
-            untrusted_files.write(root, Path(directory.default, name), (source / name).read_bytes())
-    linked = [
-        path
-        for pattern in directory.linked
-        for path in source.glob(pattern)
-        if path.name not in directory.hidden
-    ]
-    for name, text in directory.placeholders.items():
-        if not any((source / name).is_relative_to(path) for path in linked):
-            untrusted_files.write(root, Path(directory.default, name), text.encode())
-    for path in linked:
-        with suppress(IsADirectoryError):  # the program has made its own
-            untrusted_files.link(root, directory.default / path.relative_to(source), path)
-        yield path
-        if path.is_dir():  # single skills and commands are often links to a repository
-            yield from (entry for entry in path.iterdir() if entry.is_symlink())
-
-
-def _seed_claude(root: Path, environ: Mapping[str, str], worktree: Path) -> None:
+def _seed_claude(root: Path, files: users_files.UsersFiles, worktree: Path) -> None:
     """Set up Claude Code's private directory in `root` with the user's account and MCP servers.
 
     This also turns off Claude Code's start-up dialogs and its built-in sandbox.
     """
     private = Path(CLAUDE.config.default)
-    state = logins.claude_state(environ)
-    state = {key: value for key, value in state.items() if key not in _ABOUT_OTHER_PROJECTS}
+    state = {key: value for key, value in files.claude_state().items() if key not in _ABOUT_OTHER_PROJECTS}
     state["projects"] = {str(worktree): {"hasTrustDialogAccepted": True}}
-    settings = program_settings.read(CLAUDE, environ)
-    settings |= {"skipDangerousModePermissionPrompt": True, **CLAUDE.sandbox_settings}
+    settings = files.claude_settings() | {
+        "skipDangerousModePermissionPrompt": True,
+        **CLAUDE.sandbox_settings,
+    }
     for name, document in ((STATE_FILE, state), (CLAUDE.settings_files[0], settings)):
         untrusted_files.write(root, private / name, json.dumps(document).encode())
 
