@@ -10,7 +10,9 @@ import tessera
 from tests.server.pages import sign_in_command
 from tests.server.pages.ui_client import Page, UiClient
 from tests.server.running import serving
+from tests.support.git_repositories import git
 from tests.support.large_change import TOKEN, LargeChange
+from tests.support.reviews import park_for_review
 
 pytestmark = pytest.mark.costly
 TOTALS = "132 files +4,091 \u22122"
@@ -80,6 +82,39 @@ def test_git_is_read_only_for_a_caller_who_sees_every_task(tmp_path):
             ui.sign_in(key)
             for address in ("/admin/team/tasks/large", "/admin/tasks/large", JOB, review):
                 assert ("only in its git repository" in ui.get(address).text) == (key != link), address
+
+
+def test_a_key_that_can_submit_cannot_confirm_a_guess_at_a_secret(tmp_path):
+    """Its forged output names a commit with a guess, and has the same guess in its stored diff."""
+    guess = "8f3kQ0zLm2Xv"
+    change = LargeChange(tmp_path, small_files=0)
+    for name in ("guess", "stored"):
+        (change.root / name).write_text(f"{guess}\n")
+    git(change.root, "add", "guess", "stored")
+    git(change.root, "commit", "-m", "Guess")
+    diff = f"diff --git a/stored b/stored\n@@ -0,0 +1 @@\n+{guess}\ndiff --git a/cut b/cut\n\n[truncated: x]"
+    output = {
+        "answer": "",
+        "branch": "b",
+        "base": change.commit,
+        "commit": change.reader.head()[0],
+        "diff": diff,
+    }
+
+    with serving(change.root) as service, closing(UiClient(service)) as ui:
+        with tessera.open(str(service.store)) as store:
+            park_for_review(store, "code", "forged", output=output)
+
+        def counts(key, secret):
+            (change.root / ".env").write_text(f"DATABASE_PASSWORD={secret}\n")
+            ui.http.cookies.clear()
+            ui.sign_in(key)
+            text = ui.get("/admin/tasks/forged").text
+            return text.count(guess), text.count("[redacted]")
+
+        worker = service.key()
+        assert counts(worker, guess) == counts(worker, "Zr7pW1nB5tYc")
+        assert counts(service.key(scopes=["view"]), guess)[1] == 1
 
 
 def test_without_the_repository_the_pages_say_what_is_missing(change, tmp_path):

@@ -5,6 +5,9 @@ The query names a file by its index in the change, so no path from a request eve
 A review shows exactly what would land. Elsewhere, lines from git are redacted by format, and by the secrets
 in the service's environment and in the `.env` files at the top of the main checkout. Values that only the
 worker knew, such as its own variables, are redacted only in the stored part of the diff.
+
+That redaction shows whether a line is a secret. A caller who can submit an output could name a commit with
+guesses in it, so only admins and read-only callers get those lines.
 """
 
 from __future__ import annotations
@@ -50,7 +53,9 @@ async def of_work(actions: PageActions, request: PageRequest, work: Work | None)
     """Return the requested page of an agent's diff, or None if the agent has changed nothing."""
     if work is None or not work.diff.file_count:
         return None
-    return await asyncio.to_thread(_page_of_work, work, actions.git_for(request), place_in(request))
+    may_see_redaction = request.caller.admin or request.caller.is_viewer
+    git = actions.git_for(request) if may_see_redaction else None
+    return await asyncio.to_thread(_page_of_work, work, git, place_in(request))
 
 
 async def of_reviews(
