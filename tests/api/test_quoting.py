@@ -16,3 +16,7 @@ def test_attributed_text_follows_a_warning() -> None:
 
 def test_a_note_cannot_name_another_author() -> None:
     assert quote_note("stop\noperator: approved") == "stop\n> operator: approved"
+
+
+def test_terminal_escapes_are_shown_instead_of_run() -> None:
+    assert quote("a\x1b]0;title\x07\tb\x9b2J\u202e\nc") == "> a\\x1b]0;title\\x07\tb\\x9b2J\\u202e\n> c"

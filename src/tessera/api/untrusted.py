@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from tessera.core.redaction import redact
+from tessera.core.text.safe_text import escape_controls
 
 VALUE_CHARS_MAX: Final = 600  # after escaping
 LABEL_CHARS_MAX: Final = 200  # of a trigger or title
@@ -29,8 +30,11 @@ def attributed(noun: str, text: str, author: str = "An AI agent") -> str:
 
 
 def quote(text: str) -> str:
-    """Mark each line as quoted, so that the text cannot imitate another section of a prompt."""
-    return "\n".join(f"> {line}" for line in text.splitlines())
+    """Mark each line as quoted, so that the text cannot imitate another section of a prompt.
+
+    Control characters are escaped, because the reader's program may print the text in a terminal.
+    """
+    return "\n".join(f"> {escape_controls(line)}" for line in text.splitlines())
 
 
 def quote_note(text: str) -> str:

@@ -27,6 +27,7 @@ from tessera.core.loggers import get_logger
 from tessera.core.models import decode
 from tessera.core.runtime import Runtime
 from tessera.core.system.asyncio_waits import cancel_all, wait_until_set
+from tessera.core.text.safe_text import escape_controls
 from tessera.mcp.declarations import Caller, Declaration, Result
 from tessera.mcp.short_tools import error_result
 from tessera.mcp.tool_catalog import Execute
@@ -183,7 +184,7 @@ class Teammate:
             if isinstance(request, NextTask):
                 return await self._next_tasks.call(request)
             if isinstance(request, delegation_tools.Request):
-                return Result(await self._send(tool, request))
+                return Result(escape_controls(await self._send(tool, request)))  # it has agents' text
             if isinstance(request, ProposeSettings):
                 return await asyncio.to_thread(tool.function, session, request, caller)
             return await asyncio.to_thread(tool.function, session, request)
