@@ -165,3 +165,27 @@ def test_a_correction_can_change_the_pull_requests_title(team, project):
     project.run("answer", task, "approve")
     assert "> Title: Add --greet" in lead.result(task)
     assert "Subject: NEW TITLE" in prompts(project, task)[-1]
+
+
+def test_a_merge_of_the_base_leaves_a_mergeable_branch_with_only_its_own_files(team, project):
+    team.set_up(landing=LANDING)
+    lead = team.lead()
+    lead.result(lead.change("write shared mine", branch="one"))
+    project.commit("shared", "theirs")
+    project.commit("others", "theirs")
+
+    merge = lead.change(
+        "sh git merge main; true", "write shared both", "say Merged.\x1b]0;x\x07", branch="one"
+    )
+
+    result = lead.result(merge)
+    assert ("landed in one" in result, "> Merged.\\x1b]0;x\\x07" in result, "\x1b" in result) == (
+        True,
+        True,
+        False,
+    )
+    assert project.git("rev-parse", "one^2") == project.git("rev-parse", "main")
+    lead.call("tell", task_id=merge, text="More\nwrite more mine")
+    assert "landed in one" in lead.result(merge)
+    assert project.git("diff", "--name-only", "main...one").split() == ["more", "shared"]
+    assert project.git("rev-list", "--count", "main..one") == "3"

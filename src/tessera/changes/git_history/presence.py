@@ -120,8 +120,10 @@ class _Search:
         commit = self._outside.get(name)
         if commit is None:
             return name
-        keys = [commit.identity, *_SOURCE.findall(commit.message)[-1:]]
-        for merged in commit.parents[1:]:  # a rebase drops a merge, and copies the agent's commits
+        sources = _SOURCE.findall(commit.message)[-1:]
+        keys = [commit.identity, *sources]
+        # A rebase drops a merge, and copies the agent's commits. A squash's further parents are others' work.
+        for merged in () if sources else commit.parents[1:]:
             keys.append(self._outside[merged].identity if merged in self._outside else merged)
         copy = self._first_named(keys)
         return None if copy and self._ages[copy] >= self._ages[name] else copy

@@ -1,4 +1,4 @@
-"""Read from a branch's reflog how it was renamed, and whether Tessera has created it.
+"""Read from a branch's reflog how it was renamed, and from where it was created.
 
 Git records `git branch --move` there. The first entry shows who created the branch. It survives a rename,
 and is deleted with the branch.
@@ -14,6 +14,8 @@ from tessera.changes.git_history.reader import HEADS, Reader, Unreadable
 
 _ENTRY: Final = re.compile(rf"(?:{HEADS})?(\S+)@\{{(\d+)\}} Branch: (renamed|copied) {HEADS}(\S+) to ")
 CREATED_FROM: Final = "tessera: created from "
+_CREATED_BY_GIT: Final = "branch: Created from "
+_SWITCHED_FROM: Final = "checkout: moving from "
 
 
 class Rename(NamedTuple):
@@ -68,3 +70,17 @@ def origin_of(git: Reader, branch: str) -> Origin | None:
         commit, _, message = entry.partition(" ")
         return Origin(message.removeprefix(CREATED_FROM), commit)
     return None
+
+
+def created_from(git: Reader, branch: str) -> str:
+    """Return the name from which Tessera or the user has created a branch, or "" if no reflog has it."""
+    log = ("log", "-z", "--walk-reflogs", "--ignore-missing", "--format=%gs")
+    prefixes = (CREATED_FROM, _CREATED_BY_GIT)
+    entries = git.fields(*log, *(f"--grep-reflog=^{prefix}" for prefix in prefixes), HEADS + branch, "--")
+    name = entries[-1].removeprefix(CREATED_FROM).removeprefix(_CREATED_BY_GIT) if entries else ""
+    if name != "HEAD":
+        return name
+    # `git switch --create` names the branch only in the reflog of HEAD.
+    switches = git.fields(*log, f"--grep-reflog=^{_SWITCHED_FROM}", "HEAD", "--")
+    oldest = next((entry for entry in reversed(switches) if entry.endswith(f" to {branch}")), "")
+    return oldest.removeprefix(_SWITCHED_FROM).partition(" ")[0]

@@ -79,7 +79,10 @@ class WholeDiff:
 
 
 def review_ref(review: Review) -> str:
-    """Return the ref of a large review's trial merge. That commit's parent has what was last reviewed."""
+    """Return the ref of a large review's trial merge. That commit's parent has what was last reviewed.
+
+    If the change merges the target's base, a second parent has the files from which its diff starts.
+    """
     return f"{REVIEW_REFS}{review.commit}-{review.digest}"
 
 
@@ -87,7 +90,8 @@ def of_review(review: Review, repositories: Sequence[Reader]) -> WholeDiff:
     """Return the diff that a review decides on. Git runs only if the stored one is truncated."""
     stored = review.diff
     if stored.truncation and _has_plain_ids(review):
-        for source in _sources(repositories, review.onto, review_ref(review)):
+        ref = review_ref(review)
+        for source in _sources(repositories, f"{ref}^2" if review.merged_bases else review.onto, ref):
             return WholeDiff(_completed(stored, source), review.git_command, source)
         # Only the clone that made the trial merge has it. Usually, the branch alone makes the same changes.
         for source in _sources(repositories, review.onto, review.commit, from_merge_base=True):

@@ -150,6 +150,7 @@ class Review(Struct, frozen=True, omit_defaults=True):
     awaits_check: bool = False  # a person, or a reviewer that was stopped, is asked once the check has passed
     check: str = ""  # what it has shown, if it ran before a person was asked
     attempt: str = ""  # such as "1 of 2", if only one of several attempts may land
+    merged_bases: tuple[str, ...] = ()  # commits of the target's base, whose changes the diff omits
 
     @property
     def facts(self) -> dict[str, str]:
@@ -189,6 +190,9 @@ class Review(Struct, frozen=True, omit_defaults=True):
     @property
     def git_command(self) -> str:
         """The command that shows the branch's complete changes in the repository."""
+        if self.merged_bases:
+            others = " ".join(commit[:COMMIT_CHARS_SHOWN] for commit in (self.onto, *self.merged_bases))
+            return f"git log --cc {self.short_commit} --not {others}"
         return f"git diff {self.onto[:COMMIT_CHARS_SHOWN]}...{self.short_commit}"
 
 

@@ -1,6 +1,7 @@
 """Create the commits that merge, squash or rebase an agent's branch onto the target branch.
 
 The branch is a `Candidate`. `strategy` under `[landing]` in `swarm.toml` chooses the kind of commit.
+If the agent has merged the target's base, the base's commit stays a parent whatever the strategy.
 `candidate.causes` says why the work was sent back to an agent, if it ever was.
 """
 
@@ -23,6 +24,7 @@ from tessera.landing.lifecycle.commit_message import (
 )
 from tessera.landing.lifecycle.outcomes import NeedsChanges
 from tessera.landing.lifecycle.work import Work
+from tessera.landing.merging import merged_bases
 from tessera.landing.merging.candidate import Candidate
 from tessera.repository.blockers import Blocked
 from tessera.repository.git import submodules
@@ -83,21 +85,23 @@ class History:
             if commit_id not in excluded and not self._git.is_ancestor(commit_id, start)
         ]
         sources = [(SOURCE_TRAILER, commit) for commit in (*included, work.commit)]
-        if strategy in (None, "merge") and not excluded and self._can_keep_commits(onto, work.commit):
+        bases = merged_bases.find(self._repository, candidate, onto)
+        if strategy in (None, "merge") and not excluded and self._can_keep_commits(onto, work.commit, bases):
             subject = "" if strategy else f"Merge {work.branch}\n\n"
             tip = self.commit(tree, [onto, work.commit], subject + message)
-        elif tree == self._git.tree(onto):
+        elif tree == self._git.tree(onto) and not bases:
             return onto
         else:
             trailers = [*trailers_of(message), *sources]
             # The first commits of repaired work did not work, and one title needs one commit.
-            is_one_commit = candidate.causes or "title" in candidate.context.lease.brief
+            # A rebase would also copy the commits of a merged base.
+            is_one_commit = candidate.causes or "title" in candidate.context.lease.brief or bases
             rebased = (
                 self._rebase(worktree(), onto, f"{start}..{work.commit}", tree, trailers)
                 if strategy == "rebase" and not is_one_commit
                 else None
             )
-            tip = rebased or self.commit(tree, [onto], with_trailers(message, sources))
+            tip = rebased or self.commit(tree, [onto, *bases], with_trailers(message, sources))
         problem = None if is_ahead else submodules.check_out(worktree(), tip, base=onto)
         return NeedsChanges(problem) if problem else tip
 
@@ -143,12 +147,15 @@ class History:
             return False
         return self._git.is_ancestor(work.base, onto) or self._repository.was_in_target(work.base)
 
-    def _can_keep_commits(self, onto: str, commit: str) -> bool:
-        """Return True unless a commit in `onto..commit` switches CI off, or lacks a required signature."""
+    def _can_keep_commits(self, onto: str, commit: str, bases: Sequence[str]) -> bool:
+        """Return True unless a new commit switches CI off, or lacks a required signature.
+
+        Those of `commit` are new, except the ones that `onto` or the merged `bases` have.
+        """
         self.check_signer(onto)
         return all(
             text == without_ci_markers(text) and (not self._signs or "\ngpgsig" in text.partition("\n\n")[0])
-            for text in self._git.fields("rev-list", "--header", f"{onto}..{commit}", "--")
+            for text in self._git.fields("rev-list", "--header", commit, "--not", onto, *bases, "--")
         )
 
     def _rebase(

@@ -29,7 +29,7 @@ from tessera.core.timestamps import rfc3339_uncached
 from tessera.landing.lifecycle import commit_message, team_tasks
 from tessera.landing.lifecycle.commit_message import trailers_of
 from tessera.landing.lifecycle.work import Work, returned_in, stored_output, work_in
-from tessera.landing.merging import destinations
+from tessera.landing.merging import destinations, merged_bases
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.provenance import archive, statement
 from tessera.landing.provenance.statement import Approval, Method, Predicate, Receipt, Run, Statement, Task
@@ -184,7 +184,9 @@ def _statement_for(
             base = advance.base
     if candidate.is_unchanged and method == "found":
         return None
-    span = ("--topo-order", commit, f"^{base}") if base else ("--max-count=1", commit)
+    # The statement does not vouch for the commits of a merged base.
+    others_work = merged_bases.find(repository, candidate, base) if base and method == "merge-queue" else []
+    span = ("--topo-order", commit, "--not", base, *others_work) if base else ("--max-count=1", commit)
     (_, tree), *others = map(str.split, git.text("log", "--format=%H %T", *span, "--").splitlines())
     task, source = _earlier_round(git, candidate, landed) if landed.left_out else (candidate.task, work)
     contributions = (

@@ -25,7 +25,7 @@ from tessera.changes.git_history.whole_diffs import review_ref
 from tessera.changes.names import Cause, author_name
 from tessera.changes.problems import Kind
 from tessera.changes.reviews import diffs, questions
-from tessera.changes.reviews.verdicts import Review, Revision, Verdict, review_in
+from tessera.changes.reviews.verdicts import COMMIT_CHARS_SHOWN, Review, Revision, Verdict, review_in
 from tessera.core.limits import PAGE_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import agent_name
@@ -36,7 +36,7 @@ from tessera.landing.lifecycle.commit_message import body_of, summary_of
 from tessera.landing.lifecycle.outcomes import NeedsChanges
 from tessera.landing.lifecycle.prompt_text import whole_request
 from tessera.landing.lifecycle.work import fitted, returned_in, split_brief
-from tessera.landing.merging import gating
+from tessera.landing.merging import gating, merged_bases
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.merge_commits import History
 from tessera.library import Tessera
@@ -60,6 +60,10 @@ DESCRIPTION_BYTES_MAX: Final = 2_000
 COMMENTS_BYTES_MAX: Final = 6_000
 REASON_BYTES_MAX: Final = 200  # for a round that was sent back without a comment, as for a conflict
 FILES_NAMED_MAX: Final = 5
+_MERGES_BASE: Final = (
+    "Tessera found that this change merges the base branch, at {}. The diff omits the base's changes: it"
+    " starts from git's automatic merge, with conflict markers.\n\n"
+)
 
 
 @dataclass(frozen=True)
@@ -108,7 +112,9 @@ def _preview_of(
     """Describe `tip`, the result of merging `candidate` into the target's commit `onto`."""
     git = repository.clone.git
     work = candidate.work
-    output = git.run("diff-tree", *diffs.GIT_OPTIONS, onto, tip)
+    bases = merged_bases.find(repository, candidate, onto)
+    start = merged_bases.own_start(repository, candidate, onto, has_markers=True)
+    output = git.run("diff-tree", *diffs.GIT_OPTIONS, start, tip)
     diff = diffs.parse(output)
     since_last_review = (
         diffs.parse(git.run("diff-tree", *diffs.GIT_OPTIONS, baseline.tree, tip)) if baseline else None
@@ -121,6 +127,8 @@ def _preview_of(
     if len(unlanded) > INCLUDES_MAX:
         includes.append(f"and {len(unlanded) - INCLUDES_MAX:,} more")
     title, summary = _title_and_summary(repository, candidate, onto, tip)
+    if bases:
+        summary = _MERGES_BASE.format(" and ".join(base[:COMMIT_CHARS_SHOWN] for base in bases)) + summary
     review = Review(
         commit=work.commit,
         branch=work.branch,
@@ -136,12 +144,14 @@ def _preview_of(
         revision=baseline.revision if baseline else None,
         author=_author(candidate),
         attempt=_attempt(candidate),
+        merged_bases=tuple(bases),
     )
     review = _with_context(review, candidate, diff, since_last_review)
     if review.diff.truncation or (review.revision and review.revision.diff.truncation):
         history = History(repository, lambda _: None, may_sign=False)
         reviewed = history.commit(baseline.tree if baseline else git.tree(onto), [], "Last reviewed")
-        review_refs.keep(git, review_ref(review), history.commit(git.tree(tip), [reviewed], "Trial merge"))
+        parents = [reviewed, start] if bases else [reviewed]
+        review_refs.keep(git, review_ref(review), history.commit(git.tree(tip), parents, "Trial merge"))
     return Preview(worktree, tip, diff, review)
 
 
@@ -164,7 +174,8 @@ def _title_and_summary(repository: Repository, candidate: Candidate, onto: str, 
         summary = body_of(work.message)
     elif candidate.causes:  # the answer describes only the last round
         summary = body_of(work.message) or summary
-    if edits := excerpts.changes_of_tests(gating.inspection_of(repository, candidate), onto, tip):
+    start = merged_bases.own_start(repository, candidate, onto)
+    if edits := excerpts.changes_of_tests(gating.inspection_of(repository, candidate), start, tip):
         names = ", ".join(places([edit.finding(Rule.EXPECTATION) for edit in edits]))
         names = fitted(transcript.of(candidate.context).redact(names), SUMMARY_BYTES_MAX // 2)
         summary = f"Tessera found edits of existing tests or their settings: {names}.\n\n{summary}"
@@ -268,14 +279,15 @@ def _baseline(repository: Repository, worktree: Worktree, candidate: Candidate, 
     shown = {
         path for file in earlier.diff.files if not file.is_omitted for path in (file.path, file.old_path)
     }
+    start = merged_bases.own_start(repository, candidate, onto)
     try:
-        worktree.reset(history.with_ancestors(onto, excluded))
+        worktree.reset(history.with_ancestors(start, excluded))
         conflicts = worktree.merge(earlier.commit)
-        changed = worktree.git.fields("diff-index", "--cached", "--name-only", "-z", onto)
+        changed = worktree.git.fields("diff-index", "--cached", "--name-only", "-z", start)
         if unseen := sorted({*conflicts, *(path for path in changed if path not in shown)}):
             paths = joined(f":(literal){path}" for path in unseen)
             worktree.git.run(
-                "reset", "-q", "--pathspec-from-file=-", "--pathspec-file-nul", onto, stdin=paths
+                "reset", "-q", "--pathspec-from-file=-", "--pathspec-file-nul", start, stdin=paths
             )
         names = ", ".join(map(repr, unseen[:FILES_NAMED_MAX]))
         if len(unseen) > FILES_NAMED_MAX:

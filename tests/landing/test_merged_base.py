@@ -1,0 +1,135 @@
+"""An agent merges `main` into the target `feature`. The base stays a parent, and stays others' work."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tessera.changes.git_history import presence
+from tessera.changes.git_history.presence import Presence, Wanted
+from tessera.changes.git_history.reader import Reader
+from tests.support.large_change import numbered_lines
+from tests.support.team.landings import predicates
+from tests.support.team.project import Project
+from tests.support.team.shell_workers import Workers
+
+pytestmark = pytest.mark.costly
+
+COMMIT = "git add --all; git commit --no-verify -qm"
+MERGE = f"git merge main || echo resolved > shared; {COMMIT} Merge"
+TEST = "def test_one():\n    assert 1\n"
+
+
+@pytest.fixture(autouse=True)
+def diverged(project: Project) -> None:
+    """Both branches have edited `shared`, and `main` has also removed a test and added a file."""
+    project.commit("shared", "old")
+    project.commit("test_old.py", TEST)
+    project.git("branch", "feature")
+    project.git("rm", "--quiet", "test_old.py")
+    project.commit("shared", "of main")
+    project.commit("others", "a colleague's work")
+    project.git("switch", "--quiet", "feature")
+    project.commit("shared", "of feature")
+
+
+def parents(project: Project) -> list[str]:
+    return project.git("log", "-1", "--format=%P", "feature").split()
+
+
+def presence_of(project: Project, commit: str) -> Presence:
+    wanted = Wanted(commit)
+    return presence.find(Reader(project.path / ".git"), project.git("rev-parse", "feature"), [wanted])[
+        wanted
+    ].presence
+
+
+@pytest.mark.parametrize("strategy", ["squash", "rebase"])
+def test_the_base_stays_a_parent_and_the_agents_commits_do_not(
+    project: Project, workers: Workers, strategy: str
+) -> None:
+    project.git("switch", "--quiet", "--create", "side")
+    project.commit("side", "not on the base")
+    project.git("switch", "--quiet", "feature")
+    expected = project.git("rev-parse", "feature", "main").split()
+    workers.task("a", f"echo 1 > own; {COMMIT} First; git merge side; {MERGE}; echo 2 > own")
+    workers.work({"strategy": strategy})
+    project.git("branch", "users-look", project.outputs("a")[0]["commit"])
+
+    workers.land(strategy=strategy)
+
+    assert parents(project) == expected
+    assert project.git("diff", "--name-only", "main...feature").split() == ["own", "shared", "side"]
+    assert [each.get("commits", []) for each in predicates(project, "feature")] == [[]]
+
+
+def test_the_base_is_the_branch_from_which_the_user_created_the_target(
+    project: Project, workers: Workers
+) -> None:
+    """The merge is a fast-forward for the agent, and the base moves on before it lands."""
+    project.git("switch", "--quiet", "--create", "child")
+    project.git("switch", "--quiet", "feature")
+    project.commit("later", "on the base")
+    project.git("switch", "--quiet", "child")
+    expected = project.git("rev-parse", "child", "feature").split()
+    workers.task("a", "git merge feature")
+    workers.work({"strategy": "squash"})
+    project.git("switch", "--quiet", "feature")
+    project.commit("latest", "not merged")
+    project.git("switch", "--quiet", "child")
+
+    workers.land(strategy="squash")
+
+    assert project.git("log", "-1", "--format=%P", "child").split() == expected
+
+
+def test_a_commit_that_the_user_has_dropped_from_the_target_is_no_parent(
+    project: Project, workers: Workers
+) -> None:
+    project.git("update-ref", "refs/remotes/origin/feature", "feature")
+    workers.task("a", "echo 1 > own")
+    workers.work({"strategy": "squash"})
+    project.git("commit", "--quiet", "--amend", "--message=Reworded")
+
+    workers.land(strategy="squash")
+
+    assert len(parents(project)) == 1
+    assert "own" in project.files("feature")
+
+
+def test_a_review_shows_the_resolution_in_every_round(project, workers, cli, tmp_path):
+    (source := tmp_path / "long.py").write_text(numbered_lines("long", 3_001))
+    workers.sections["review"] = {"person": True}
+    expected = project.git("rev-parse", "feature", "main").split()
+    workers.task("a", f"{MERGE}; cp {source} long.py", "echo 2 > second")
+    workers.drain(strategy="squash")
+
+    shown = cli.run("review", "show", "a")
+    assert all(part in shown for part in ("2 files", "-of main", "-of feature", "+resolved", "+end_of_long"))
+    assert "colleague" not in shown
+
+    cli.run("review", "request-changes", "a", "--message", "More")
+    workers.drain(strategy="squash")
+    assert "colleague" not in cli.run("review", "show", "a")
+    commit = json.loads(cli.run("review", "show", "a", "--json"))["commit"]
+    cli.run("review", "approve", "a", "--commit", commit)
+    workers.drain(strategy="squash")
+    assert (parents(project), "second" in project.files("feature")) == (expected, True)
+
+
+def test_later_work_reverts_and_resets_treat_it_as_one_change(project: Project, workers: Workers) -> None:
+    workers.task("a", MERGE)
+    workers.task("b", "echo 1 > later", depends_on=["a"])
+    workers.drain(strategy="squash")
+    (landed,) = parents(project)
+    assert project.git("diff", "--name-only", landed, "feature") == "later"
+    assert presence_of(project, landed) is Presence.PRESENT
+
+    project.git("reset", "--quiet", "--hard")
+    project.git("revert", "--no-edit", "--mainline=1", landed)
+    assert presence_of(project, landed) is Presence.REVERTED
+
+    project.git("reset", "--quiet", "--hard", f"{landed}^")
+    project.git("merge", "--quiet", "--no-edit", "--strategy-option=ours", "main")
+    assert presence_of(project, landed) is not Presence.PRESENT
