@@ -6,6 +6,7 @@ import pytest
 
 from tessera.core.canonical_json import json_text
 from tessera.landing.lifecycle.team_tasks import enqueue_landing
+from tessera.team.lead.blocking_delegation import Delegation
 from tests.team.joined.joined_agents import machine, store  # noqa: F401
 
 # ruff: noqa: F811
@@ -77,6 +78,16 @@ def test_work_that_cannot_land_has_failed(cluster, store, lead):
     cluster.sleep(10)
 
     assert "failed, and is not retried again:\n> It broke." in lead.reports[0]
+
+
+def test_the_error_of_a_landing_that_is_retried_is_shown(store, lead):
+    lease = store.claim("q.landing", "w")
+    frames = '  File "landing.py", line 1, in land\n    merge()\n' * 100
+    error = f"Traceback (most recent call last):\n{frames}ValueError: it broke"
+    store.submit(lease.task_id, lease.fencing_token, None, "k", ok=False, error=error)
+
+    assert "An earlier attempt to land it failed:\n> ValueError: it broke" in lead.call("status")
+    assert "ValueError: it broke" in Delegation(store, ["q"], is_running=True).progress(lead.task_id).reason
 
 
 def test_a_waiting_landing_can_be_cancelled(store, lead):

@@ -21,6 +21,7 @@ from tessera.changes.git_history import landed
 from tessera.changes.git_history.reader import Reader
 from tessera.changes.lookups import chain_of, checkpoint_of, facts_of, output_of
 from tessera.changes.state import state_of
+from tessera.core.error_causes import error_excerpt
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound
 from tessera.core.names import DELEGATED_PREFIX
 from tessera.core.system.identity import user_name
@@ -47,7 +48,7 @@ class Progress(msgspec.Struct, omit_defaults=True):
     waits_for: str = ""
     question: str = ""
     user_action: str = ""  # set if the task needs the user
-    reason: str = ""  # why the task failed, or was rejected or cancelled
+    reason: str = ""  # why the task or its last landing attempt failed, or it was rejected or cancelled
     commit: str | None = None
     pull_request: str | None = None
     file_count: int = 0
@@ -142,6 +143,9 @@ class Delegation:
         facts = facts_of(self.store, chain)
         if last.state == "leased":
             progress.status = "landing" if chain.landing else "working"
+        if chain.landing and last.last_error:
+            error = shortened(error_excerpt(last.last_error), TEXT_CHARS_MAX)
+            progress.reason = f"An earlier attempt to land it failed: {error}"
         if question := state_of(chain, facts).question:
             progress.waits_for = "the user's answer"
             progress.user_action = ask_user(question.question_id)

@@ -21,6 +21,7 @@ from tessera.changes.sent_rounds import is_rejected, reason_of, sent_state
 from tessera.changes.usage import used_by
 from tessera.core.canonical_json import json_text
 from tessera.core.documents import lenient
+from tessera.core.error_causes import error_excerpt
 from tessera.core.errors import NotFound
 from tessera.core.purposes import MISSING_WORK, is_for_person
 from tessera.core.redaction import redact
@@ -151,6 +152,8 @@ class Reports:
         else:
             progress = Delegation(self._store, [], is_running=True).progress(task.task_id)
             text += f" It waits for {' '.join(filter(None, (progress.waits_for, progress.pull_request)))}"
+        if task.reason:
+            text += f"\nAn earlier attempt to land it failed:\n{_excerpt(error_excerpt(task.reason))}"
         return text + _WATCH.format(task.task_id)
 
     def _question(self, task: SentTask, question_id: str, first: int, is_listed: bool) -> str:
