@@ -55,7 +55,10 @@ def hold_for_known_failures(
         "They give no protection until they are fixed. Your answer also covers later changes.",
     ]
     if steps:
-        lines.insert(2, f"The runner stops at them, so no later step of this runs: {_shown(steps)}")
+        lines.insert(
+            2,
+            f"The runner cannot continue past them, so nothing that follows them here runs: {_shown(steps)}",
+        )
     facts = {"branch": candidate.work.branch, "target": target, "failing": "\n".join(not_agreed)}
     held = approvals.ask(candidate, "\n".join(lines), facts)
     if held is None:

@@ -12,22 +12,27 @@ from __future__ import annotations
 import json
 import os
 import posixpath
+import re
 import shutil
+import stat
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import suppress
-from pathlib import Path
+from contextlib import contextmanager, suppress
+from pathlib import Path, PurePath
 from typing import Final
 
-import junitparser
-import msgspec
+from msgspec.structs import replace
 
+from tessera.core.text.safe_text import last_lines, shortened
 from tessera.repository import transcript, untrusted_files
-from tessera.repository.checks.results import PartResult, Status, Test
+from tessera.repository.checks import report_files
+from tessera.repository.checks.report_files import JUnitCase, UnreadableReport
+from tessera.repository.checks.results import NAME_CHARS_MAX, PartResult, Status, Test
 from tessera.repository.config import Part
 
-RESULTS_BYTES_MAX: Final = 100_000_000  # of one file
+ERROR_CHARS_MAX: Final = 2_000  # of one test
 _OBSERVERS: Final = Path(__file__).with_name("observers")
 _RESULTS: Final = "results"  # a directory with a file for each run of a test runner
+_WORD: Final = re.compile(r"\w+")
 _ENVIRONMENTS: Final = ("*/lib/python*/site-packages", "*/*/lib/python*/site-packages")
 
 
@@ -78,49 +83,114 @@ class Observation:
 
     def result(self, code: int | None, output: str, seconds_max: float) -> PartResult:
         """Return the result of the command, which has exited with `code`, or timed out if that is None."""
-        return PartResult(self._part, code, output, self.tests(), seconds_max)
+        recordings = self._recordings()
+        reports = self._new_reports()
+        if not (recordings or reports):
+            return PartResult(self._part, code, output, None, seconds_max)
+        tests: list[Test] = []
+        unreadable: list[str] = []
+        has_ignored_excuses = False
+        for path in recordings:
+            with _noting(unreadable, path.relative_to(self._directory.parent.name)):
+                recording = report_files.parse_recording(report_files.read(self._scratch, path))
+                tests += recording.tests
+                has_ignored_excuses |= recording.has_ignored_excuses
+        observed = _by_title(tests if reports else [])
+        for path in reports:
+            with _noting(unreadable, path):
+                for case in report_files.parse_junit(report_files.read(self._root, path)):
+                    if not any(_is_same(case, test) for test in observed.get(_words(case.name), ())):
+                        tests.append(self._test_of(case, path))
+        redacted = tuple(map(_redacted, tests))
+        return PartResult(
+            self._part, code, output, redacted, seconds_max, tuple(unreadable), has_ignored_excuses
+        )
 
     def tests(self) -> tuple[Test, ...] | None:
         """Return the tests that have run, or None if no runner has reported any results."""
-        names = sorted(untrusted_files.names(self._scratch, f"{self._name}/{_RESULTS}"))
-        reports = [path for path, mark in self._reports().items() if self._old_reports.get(path) != mark]
-        if not (names or reports):
-            return None
-        tests = [test for name in names for test in self._recorded(name)]
-        observed = set(map(_outcome, tests))  # a runner may be observed and write a file too
-        observed |= {(_outcome(test)[0], Status.SKIPPED) for test in tests if test.is_excused}
-        tests += (test for path in reports for test in self._reported(path) if _outcome(test) not in observed)
-        redact = transcript.current().redact
-        return tuple(msgspec.structs.replace(test, name=redact(test.name)) for test in tests)
+        return self.result(0, "", 0).tests
 
-    def _recorded(self, name: str) -> Iterator[Test]:
-        content = untrusted_files.read(self._scratch, f"{self._name}/{_RESULTS}/{name}", RESULTS_BYTES_MAX)
-        for line in (content or b"").splitlines():
-            with suppress(msgspec.MsgspecError):  # a runner was killed while it wrote
-                yield msgspec.json.decode(line, type=Test)
+    def _recordings(self) -> list[PurePath]:
+        """Return the observers' files, oldest first."""
+        directory = PurePath(self._name, _RESULTS)
+        status = untrusted_files.status(self._scratch, directory)
+        names = untrusted_files.names(self._scratch, directory)
+        if status and not stat.S_ISDIR(status.st_mode):
+            return [directory]  # reading it reports the cause
+        return [directory / name for name in sorted(names)]
 
     def _reports(self) -> dict[Path, int]:
-        """Map the JUnit files, relative to the root, to the times of their last change."""
+        """Map the paths that `junit` matches, relative to the root, to the times of their last change."""
         start = self._root / self._part.directory
-        paths = sorted(
-            path.relative_to(self._root) for pattern in self._junit for path in start.glob(pattern)
-        )
-        return {
-            path: status.st_ctime_ns for path in paths if (status := untrusted_files.status(self._root, path))
-        }
+        times = {}
+        for path in sorted(path for pattern in self._junit for path in start.glob(pattern)):
+            with suppress(OSError):  # it has just been deleted
+                status = path.stat() if os.path.exists(path) else path.lstat()
+                times[path.relative_to(self._root)] = status.st_ctime_ns
+        return times
 
-    def _reported(self, path: Path) -> Iterator[Test]:
-        content = untrusted_files.read(self._root, path, RESULTS_BYTES_MAX) or b""
-        directory = self._part.directory
-        with suppress(SyntaxError, junitparser.JUnitXmlError):
-            report = junitparser.JUnitXml.fromstring(content)
-            outside_suites = report.iterchildren(junitparser.TestCase)
-            for case in [*outside_suites, *(case for suite in report for case in suite)]:
-                has_ended = Status.PASSED if case.is_passed else Status.FAILED
-                status = Status.SKIPPED if case.is_skipped else has_ended
-                name = "::".join(filter(None, (directory.strip("."), case.classname, case.name)))
-                yield Test(name, status, posixpath.normpath(path.parent))
+    def _new_reports(self) -> list[Path]:
+        """Return the JUnit files that the command has written. Omit their directories, and links to them."""
+        times = self._reports()
+        directories = {parent for path in times for parent in path.parents}
+        changed = [path for path in times if times[path] != self._old_reports.get(path)]
+        root = os.path.realpath(self._root)
+        locations = {os.path.join(root, path) for path in changed}
+        reports = []
+        for path in changed:
+            location = os.path.join(root, path)
+            target = os.path.realpath(location)
+            is_alias = target != location and target in locations
+            if not (is_alias or path in directories):
+                reports.append(path)
+        return reports
+
+    def _test_of(self, case: JUnitCase, report: Path) -> Test:
+        name = "::".join(filter(None, (self._part.directory.strip("."), case.classname, case.name)))
+        return Test(name, case.status, _printable(posixpath.normpath(report.parent)), group=case.suite)
 
 
-def _outcome(test: Test) -> tuple[str, Status]:
-    return test.name.rpartition("::")[2], test.status
+@contextmanager
+def _noting(unreadable: list[str], path: PurePath) -> Iterator[None]:
+    """Context manager that adds a report and the cause to `unreadable`, if it cannot be read."""
+    try:
+        yield
+    except UnreadableReport as error:
+        redact = transcript.current().redact
+        unreadable.append(f"{redact(_printable(path))}: {shortened(redact(str(error)), NAME_CHARS_MAX)}")
+
+
+def _printable(path: str | PurePath) -> str:
+    return os.fsencode(path).decode(errors="replace")
+
+
+def _redacted(test: Test) -> Test:
+    redact = transcript.current().redact
+    if test.error:
+        test = replace(test, error=last_lines(redact(test.error), ERROR_CHARS_MAX))
+    if test.subtest:
+        test = replace(test, subtest=redact(test.subtest))
+    return replace(test, name=redact(test.name), group=test.group and redact(test.group))
+
+
+def _words(text: str) -> tuple[str, ...]:
+    return tuple(_WORD.findall(text))
+
+
+def _by_title(tests: Sequence[Test]) -> dict[tuple[str, ...], list[Test]]:
+    """Index tests by the words of their title, with and without their suites, as reports name them."""
+    by_title: dict[tuple[str, ...], list[Test]] = {}
+    for test in tests:
+        for title in {test.name.rpartition("::")[2], test.name.removeprefix(test.file)}:
+            if words := _words(title):
+                by_title.setdefault(words, []).append(test)
+    return by_title
+
+
+def _is_same(case: JUnitCase, test: Test) -> bool:
+    """Return True if `case` repeats a test with its title, because the runner was observed too."""
+    if case.status is not Status.FAILED:
+        return case.status is test.status or (case.status is Status.SKIPPED and test.is_excused)
+    # Another runner's failure must not disappear, so its class has to match as well.
+    words = set(_words(case.classname))
+    return test.status is Status.FAILED and bool(words) and words <= set(_words(test.name))

@@ -8,7 +8,7 @@ runners continue past them, and they are not held against a branch.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
@@ -18,7 +18,7 @@ import msgspec
 from msgspec import Struct
 
 from tessera.core.documents import lenient
-from tessera.core.error_causes import cause_of
+from tessera.core.error_causes import cause_of, signature
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.text.safe_text import shortened
@@ -30,6 +30,10 @@ from tessera.worker.program import CANNOT_RUN
 NAMES_SHOWN_MAX: Final = 10
 NAME_CHARS_MAX: Final = 200
 _KNOWN_FAILURES_FILE: Final = "known-failures.json"  # in the state directory
+_UNREADABLE_ADVICE: Final = (
+    "Such a report could hide a failed test. Make the test runner write all of it."
+    " If the file is not a test report, exclude it from `junit` under [landing]."
+)
 
 
 class Status(StrEnum):
@@ -49,11 +53,18 @@ class Test(Struct, frozen=True):
     is_excused: bool = False  # it was known to fail, so its runner continued as if it had not
     group: str = ""  # its tox environment, Jest project or JUnit suite
     number: int = 0  # of the earlier tests with this name and group in the same run of its runner
+    subtest: str = ""  # which of its subtests has failed, if the name does not say
+    error: str = ""  # if its runner has not printed that, because it was told to continue
 
     @property
     def identity(self) -> tuple[str, str, int]:
         """What a retry of this test has in common with it, unlike another test of the same name."""
         return self.name, self.group, self.number
+
+    @property
+    def label(self) -> str:
+        """Its name, with the subtest."""
+        return f"{self.name} {self.subtest}" if self.subtest else self.name
 
 
 class PartResult(Struct, frozen=True):
@@ -64,6 +75,8 @@ class PartResult(Struct, frozen=True):
     output: str
     tests: tuple[Test, ...] | None = None  # None if its runner gives no results for single tests
     seconds_max: float = 0
+    unreadable: tuple[str, ...] = ()  # each report that cannot be read, with the cause
+    has_ignored_excuses: bool = False  # a runner was told to continue past all its failures, but has failed
 
     def named(self, status: Status) -> list[str]:
         """Return the names of the tests with this status."""
@@ -80,9 +93,26 @@ class PartResult(Struct, frozen=True):
         command = f"`{self.part.text}`"
         if self.code is None:
             return f"{command} does not finish within {self.seconds_max:g} seconds"
+        if self.unreadable:
+            more = f"; and {len(self.unreadable) - 1:,} more" if self.unreadable[1:] else ""
+            failing = "fails, and " if self.code else ""
+            return f"{command} {failing}writes a test report that cannot be read ({self.unreadable[0]}{more})"
         if self.code == 0 and self.ran_no_test:
             return f"{command} runs no test" + (f" ({len(self.tests):,} skipped)" if self.tests else "")
         return f"{command} fails"
+
+    def details(self, failures: Collection[Test]) -> str:
+        """Return its output, with the errors of `failures` that it lacks, and the unreadable reports."""
+        own = [test for test in self.tests or () if test in failures]
+        errors = [f"___ {test.label} ___\n{test.error}" for test in own if test.error][:NAMES_SHOWN_MAX]
+        if errors and self.code == 0 and all(test.is_excused for test in own):
+            sections = errors  # the output only says that the runner has passed
+        else:
+            sections = [self.output, *errors]
+        if self.unreadable and self.code is not None:
+            sections += (f"Cannot read {each}" for each in self.unreadable[:NAMES_SHOWN_MAX])
+            sections.append(_UNREADABLE_ADVICE)
+        return "\n".join(filter(None, sections))
 
 
 @dataclass(frozen=True)
@@ -119,7 +149,7 @@ class CheckFailure:
 
     @property
     def _cause(self) -> tuple[object, ...]:
-        return self.headline, self.code, sorted(self.tests) or cause_of(self.output)
+        return signature(self.headline), self.code, sorted(self.tests) or cause_of(self.output)
 
     def describe(self, where: str) -> str:
         """Return the failure as text. `where` names what was checked, such as "the merged state"."""
@@ -206,19 +236,21 @@ class CheckResult(Struct, frozen=True):
                 in_sandbox=self.in_sandbox,
                 blocked=self.blocked,
             )
-        failed = Counter(self.named(Status.FAILED))
-        known = Counter(baseline.named(Status.FAILED) if self.named(Status.PASSED) else ())
-        new = failed - known
+        failed = self._failures()
+        known = baseline._failures() if self.named(Status.PASSED) else {}
+        new = [test for key, test in failed.items() if key not in known]
+        new_names = {test.name for test in new}
         parts = [
             each
             for each in self.parts
-            if each.ran_no_test
-            or not new.keys().isdisjoint(each.named(Status.FAILED))
+            if each.unreadable
+            or each.ran_no_test
+            or not new_names.isdisjoint(each.named(Status.FAILED))
             or (each.code != 0 and not self._stops_as_in(baseline, each))
         ]
         if not parts:
             return None
-        outputs = (f"$ {each.part.text}\n" * (len(parts) > 1) + each.output for each in parts)
+        outputs = (f"$ {each.part.text}\n" * (len(parts) > 1) + each.details(set(new)) for each in parts)
         return CheckFailure(
             ", and ".join(each.headline for each in parts),
             "\n\n".join(outputs),
@@ -226,9 +258,19 @@ class CheckResult(Struct, frozen=True):
             in_setup=False,
             in_sandbox=self.in_sandbox,
             blocked=self.blocked,
-            tests=tuple(new),
-            known_count=(failed - new).total(),
+            tests=tuple(dict.fromkeys(test.label for test in new)),
+            known_count=len(failed) - len(new),
         )
+
+    def _failures(self) -> dict[tuple[str, int], Test]:
+        """Return the failed tests, by their label and their position among all tests with that label."""
+        positions = Counter[str]()
+        failures = {}
+        for test in sorted(self.tests, key=lambda test: test.group):  # groups may run concurrently
+            if test.status is Status.FAILED:
+                failures[test.label, positions[test.label]] = test
+            positions[test.label] += 1
+        return failures
 
     def stops_early(self, baseline: CheckResult) -> bool:
         """Return True if a run that knew the failures of `baseline` could get further than this one."""
@@ -242,8 +284,10 @@ class CheckResult(Struct, frozen=True):
         if not result.code or not any(test.name in self.excused and not test.is_excused for test in failed):
             return False
         names = Counter(test.name for test in result.tests or ())
+        # A runner that fails despite its excuses may have another error, unless it does so in `baseline` too.
+        ending = result.part, result.code, result.has_ignored_excuses
         return any(
-            (each.part, each.code) == (result.part, result.code)
+            (each.part, each.code, each.has_ignored_excuses) == ending
             and Counter(test.name for test in each.tests or ()) <= names
             for each in baseline.parts
         )
