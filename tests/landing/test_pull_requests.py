@@ -31,7 +31,7 @@ from tests.repository.forges.team import Team
 from tests.support.long_runs import LONG
 from tests.support.team.cli_runner import InProcess, advice_in
 from tests.support.team.forge_workers import ForgeWorkers
-from tests.support.team.landings import finish, predicates
+from tests.support.team.landings import RecordedCheck, finish, predicates
 from tests.support.team.project import Project
 from tests.support.team.reports import report_lines
 from tests.support.team.scripted_reviewer import APPROVE, Reviewer, changes
@@ -393,6 +393,17 @@ def test_rounds_are_limited_and_a_later_merge_is_noticed(project: Project, worke
     workers.team.merge(pull["number"])
     workers.reach("a", "landed", rounds=2)
     assert project.store.questions(open=True).questions == []
+
+
+def test_the_check_runs_once_and_during_the_review(workers: ForgeWorkers, tmp_path: Path) -> None:
+    check = RecordedCheck(tmp_path, f"touch {tmp_path}/checked")
+    Reviewer(workers, tmp_path, f"until test -e {tmp_path}/checked; do sleep 0.05; done; {APPROVE}")
+    workers.landing["check"] = check.command
+    workers.task("a", "echo 1 > a")
+
+    workers.reach("a", "CI")
+
+    assert check.runs == 1
 
 
 def test_a_rejected_token_blocks_without_a_failure(project: Project, workers: ForgeWorkers) -> None:

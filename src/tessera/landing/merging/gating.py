@@ -123,6 +123,19 @@ def judge(check: BranchCheck, merged: str, result: CheckResult) -> findings.Verd
     return _verdict(candidate, judgement, inputs) if edits or judgement.lost else findings.Verdict()
 
 
+def fails_in_advance(check: BranchCheck, merged: str) -> bool:
+    """Do the runs that a single branch will need, while it is reviewed. Return True if it fails the check.
+
+    This decides nothing. The results are stored, so the landing need not wait for the same runs.
+    """
+    check.is_in_background = True
+    if check.failure(merged):
+        return True
+    if check.repository.landing.gates:
+        judge(check, merged, check.result)
+    return False
+
+
 def must_be_alone(repository: Repository, candidate: Candidate, tip: str, merged: str) -> bool:
     """Return True if a branch does more than add to the tests, so that it needs further runs."""
     if not (repository.landing.gates and repository.landing.tests):

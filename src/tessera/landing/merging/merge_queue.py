@@ -161,13 +161,7 @@ class MergeQueue:
             if not isinstance(merged, str):
                 return False
             with self._checking([candidate], base, should_stop) as check:
-                check.is_in_background = True
-                commit = self._ticks.add(base.commit, merged, candidate)
-                if check.failure(commit):
-                    return True
-                if self._repository.landing.gates:
-                    gating.judge(check, commit, check.result)  # the queue then finds its runs stored
-                return False
+                return gating.fails_in_advance(check, self._ticks.add(base.commit, merged, candidate))
 
     def _wait(self, candidate: Candidate) -> Outcome | Exception:
         """Take turns at running the queue until there is a result for `candidate`."""

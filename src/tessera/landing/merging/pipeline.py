@@ -94,6 +94,14 @@ class MergeTarget(Protocol):
         as an unreachable remote.
         """
 
+    def fails_early(
+        self, candidate: Candidate, is_cancelled: Callable[[], bool], is_too_late: Callable[[], bool]
+    ) -> bool:
+        """Check a branch while it is reviewed, and return True if the review should stop for its failure.
+
+        No check starts once `is_too_late`, and a running one stops once `is_cancelled`.
+        """
+
 
 @dataclass(frozen=True)
 class FetchWork:

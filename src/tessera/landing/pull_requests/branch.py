@@ -7,6 +7,7 @@ machine, and the *gates* are the rules that find weakened tests and secrets.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from dataclasses import replace
 
 import msgspec
@@ -14,6 +15,7 @@ import msgspec
 from tessera.changes.git_history.presence import SOURCE_TRAILER
 from tessera.changes.problems import Kind
 from tessera.changes.stored import Tested
+from tessera.core.errors import TesseraError
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import visible
 from tessera.landing.gates import findings
@@ -33,6 +35,8 @@ from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import name_of
+from tessera.repository.sandbox.blocked_hosts import HostsNeeded
+from tessera.worker import Failed, Stopped
 
 
 class Branches:
@@ -248,6 +252,24 @@ class Branches:
         if held:
             raise Held(held)
         return check_gaps.report(repository, tip, commit, check.result)
+
+    def check_in_advance(self, candidate: Candidate, is_cancelled: Callable[[], bool]) -> None:
+        """Check the merge of `candidate` and the target while it is reviewed. `check` reports any problem."""
+        if not self._repository.landing.tests:
+            return
+        with suppress(Stopped, Blocked, Failed, GitError, HostsNeeded, TesseraError):
+            tip = self.tip()
+            commit = self.first_commit(candidate, tip)
+            if not isinstance(commit, str) or commit == tip:
+                return
+            check = BranchCheck(
+                self._repository,
+                self._checker,
+                [candidate],
+                tip,
+                lambda: is_cancelled() or candidate.is_withdrawn,
+            )
+            gating.fails_in_advance(check, commit)
 
     def share(self, candidate: Candidate, commit: str) -> None:
         """Keep a pull request's `commit` available wherever its work is, even if its branch is rewritten."""

@@ -106,6 +106,14 @@ class PullRequestTarget:
             self._destination.sync_checkout()
         return outcome
 
+    def fails_early(
+        self, candidate: Candidate, is_cancelled: Callable[[], bool], is_too_late: Callable[[], bool]
+    ) -> bool:
+        """Check a branch during its review. Return False, because its review continues in any case."""
+        if not is_too_late():
+            self._services.branches.check_in_advance(candidate, is_cancelled)
+        return False
+
     def _step(self, visit: Visit) -> Outcome:
         situation = _observe(visit)
         action = next_action(situation)

@@ -178,7 +178,7 @@ def _lane(
     destination = destinations.for_repository(repository, say)
 
     def fails_early(candidate: Candidate, *conditions: Callable[[], bool]) -> bool:
-        return isinstance(target, MergeQueue) and target.fails_early(candidate, *conditions)
+        return target.fails_early(candidate, *conditions)
 
     review = review_stage(spec, store, workspaces, destination, say, runtime, fails_early)
     stages: list[Stage] = [FetchWork(repository, destination)]
