@@ -1,10 +1,10 @@
 """Time a small change from `delegate` until it has landed, and the same steps by hand in a new worktree.
 
-    python -m benchmarks.change REPOSITORY... [--work SECONDS]
+    python -m benchmarks.change REPOSITORY... [--work SECONDS] [--review SECONDS]
 
-This works on clones, and runs their setup and check, by hand without a sandbox. The review is off, and the
-agent is a script that appends a line. Both sides have installed the dependencies once before: Tessera in its
-verification, and the hand in a round that is not counted.
+This works on clones, and runs their setup and check, by hand without a sandbox. The agent is a script that
+appends a line, and the reviewer, if any, one that approves. Both sides have installed the dependencies once
+before: Tessera in its verification, and the hand in a round that is not counted.
 
 Tessera's own CPU time and git calls are measured separately, with no setup and with `true` as the check.
 """
@@ -42,6 +42,8 @@ def compare(source: Path, directory: Path, options: argparse.Namespace) -> tuple
     ours, theirs = (Copy(source, directory / side / source.name, options.home) for side in ("team", "hand"))
     given = options.settings.glob(f"{source.name}.toml") if options.settings else ()
     settings = copies.settings_of(ours, next(iter(given), None))
+    if options.review:
+        settings = copies.with_reviewer(settings, options.review)
     team_config = config.parse(settings.encode(), ours.root / config.FILE)
     if not team_config.landing.parts:
         sys.exit(f"No check was detected in {source}. Give it settings with --settings.")
@@ -52,7 +54,8 @@ def compare(source: Path, directory: Path, options: argparse.Namespace) -> tuple
     timings = []
     with lead.team(ours, settings, f"sleep {options.work}; {edit}") as team:
         for number in numbers:
-            timings.append(team.change(number))
+            timing = team.change(number)
+            timings.append(timing._replace(work=timing.work + options.review))
             time.sleep(options.pause)
     return (timings[0], median(hands)), (median(timings[1:]), median(hands))
 
@@ -107,7 +110,7 @@ def print_ratios(name: str, pairs: list[Pair]) -> None:
     hand = theirs.landed - theirs.work
     print(
         f"  {name}: {ours.landed:6.2f} s / {hand + ours.work:6.2f} s by hand ="
-        f" {ours.landed / (hand + ours.work):.2f};  without the agent's time {net:6.2f} / {hand:6.2f} ="
+        f" {ours.landed / (hand + ours.work):.2f};  without the agents' time {net:6.2f} / {hand:6.2f} ="
         f" {net / hand:.2f};  agent waits {max(each.wait for each, _ in pairs):.2f} s",
         flush=True,
     )
@@ -118,6 +121,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("repositories", nargs="+", type=lambda text: Path(text).resolve())
     parser.add_argument("--work", type=float, default=0, help="seconds for which the agent works")
+    parser.add_argument("--review", type=float, default=0, help="seconds for a review; default: none")
     parser.add_argument("--changes", type=int, default=4, help="at least 2")
     parser.add_argument("--pause", type=float, default=1, help="seconds between two changes")
     parser.add_argument("--file", default="change.txt", help="the file to which a change appends")

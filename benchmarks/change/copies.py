@@ -35,7 +35,7 @@ class Timing(NamedTuple):
 
     landed: float
     wait: float  # until the agent could begin
-    work: float  # the agent's own time
+    work: float  # the agents' own time
 
 
 class Copy:
@@ -81,6 +81,13 @@ def settings_of(copy: Copy, given: Path | None) -> str:
         copy.run(*TESSERA, "init", "--command", "true")
     text = _AGENT_BLOCKS.sub("", (given or path).read_text())
     return edits.in_text(f'{text}\n[[agents]]\ncommand = "true"\n', {"review.by_default": False})
+
+
+def with_reviewer(settings: str, seconds: float) -> str:
+    """Return `settings` with a reviewer that approves after `seconds`."""
+    verdict = '{"review": "%s", "decision": "approve"}'
+    command = f"id=$(grep -o 'rv_[0-9a-f]*' | tail -n 1); sleep {seconds}; printf '{verdict}' $id"
+    return edits.in_text(settings, {"review.command": command})
 
 
 def edit_command(file: str, line: str) -> str:
