@@ -8,12 +8,11 @@ from tessera.repository.checks import check_worktree, results
 from tessera.repository.config import Workspace
 from tessera.repository.processes.launcher import never
 from tests.landing.target_runs import check_target, checker_of, target_of
+from tests.support.long_runs import costly_after
 from tests.support.team.landings import RecordedCheck, files, finish, land, outcome, problem
 from tests.support.team.scripted_reviewer import APPROVE, Reviewer
 from tests.support.team.small_suite import OLD, TESTS, UNITTEST
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.costly
 
 
 def test_a_change_to_any_input_of_install_reaches_the_check(project):
@@ -29,7 +28,7 @@ def test_a_change_to_any_input_of_install_reaches_the_check(project):
     assert outcome(project, "drop")["sent_back_as"]
 
 
-@pytest.mark.parametrize("cause", ["copied", "outside"])
+@pytest.mark.parametrize("cause", costly_after(1, ["outside", "copied"]))
 def test_a_failure_that_has_ended_excuses_nothing(project, tmp_path, cause):
     project.commit("test_files.py", TESTS)
     project.commit(".gitignore", "settings")
@@ -48,6 +47,7 @@ def test_a_failure_that_has_ended_excuses_nothing(project, tmp_path, cause):
     assert "already fail" not in why
 
 
+@pytest.mark.costly
 def test_a_batch_shares_the_targets_run(project, tmp_path):
     project.commit("test_files.py", TESTS)
     project.commit("old", "text")
@@ -60,6 +60,7 @@ def test_a_batch_shares_the_targets_run(project, tmp_path):
     assert (files(project) >= set("abc"), check.runs) == (True, 3)
 
 
+@pytest.mark.costly
 def test_a_run_with_other_copied_files_excuses_nothing(project):
     project.commit("test_files.py", TESTS)
     project.commit("old", "text")
@@ -74,6 +75,7 @@ def test_a_run_with_other_copied_files_excuses_nothing(project):
     assert "the files that `copy` names in swarm.toml keep changing" in problem(project, "a")
 
 
+@pytest.mark.costly
 def test_files_that_passed_before_the_change_are_checked_again(project, tmp_path):
     project.commit("value", "1")
     check = f"grep 2 value || test ! -e {tmp_path}/newer-service"
@@ -87,6 +89,7 @@ def test_files_that_passed_before_the_change_are_checked_again(project, tmp_path
     assert outcome(project, "revert")["sent_back_as"]
 
 
+@pytest.mark.costly
 class TestPreparedTarget:
     @pytest.fixture
     def log(self, project, tmp_path):
@@ -144,6 +147,7 @@ class TestPreparedTarget:
         assert log.read_text().split() == [target, target, project.git("rev-parse", "main")]
 
 
+@pytest.mark.costly
 def test_the_gates_compare_the_tests_during_the_review(project, workers, tmp_path):
     project.commit("test_files.py", TESTS)
     check = RecordedCheck(tmp_path, UNITTEST)

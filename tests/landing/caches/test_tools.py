@@ -49,9 +49,12 @@ def turborepo(outside, url):
 
 def nx(outside, url):
     settings = {"nx.json": {"targetDefaults": {"test": {"cache": True}}}}
-    sample = workspace_whose_test_reads_another_directory(
-        settings, "nx run-many -t test", {"NX_DAEMON": "false"}
-    )
+    env = {
+        "NX_DAEMON": "false",
+        "NX_CACHE_DIRECTORY": f"{CACHE}/nx",  # as its default in the user's home directory does, it persists
+        "NX_WORKSPACE_DATA_DIRECTORY": f"{CACHE}/nx-data",
+    }
+    sample = workspace_whose_test_reads_another_directory(settings, "nx run-many -t test", env)
     return replace(
         sample, setup='mkdir node_modules && ln -s "$(dirname "$(command -v nx)")/../nx" node_modules'
     )
