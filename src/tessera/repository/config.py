@@ -190,7 +190,8 @@ class Workspace(Struct, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         install: A shell command that installs dependencies in `node_modules` or a virtual environment,
-            before `setup`. Its result is reused while the manifests and lock files are the same.
+            before `setup`. Agents reuse its result while the manifests and lock files are the same. The
+            check always runs it.
         setup: A shell command that runs whole before the agent or the check, every time. Servers that it
             starts run until teardown.
         teardown: A shell command that runs before the worktree is removed, and before setup is repeated. It

@@ -84,6 +84,14 @@ def test_an_earlier_pass_hides_no_break(scenario, sample_of, broken):
     assert subject.check_target().failure
 
 
+def test_only_an_installation_for_agents_is_compiled(scenario):
+    subject = scenario(projects.uv)
+    subject.sample.check = "ls .venv/lib/*/site-packages/__pycache__/greeting.*"
+
+    assert subject.check_target().failure is None  # the agents get this one
+    assert subject.check_target().failure
+
+
 def test_an_agents_edit_of_a_dependency_stays_out_of_the_cache(scenario):
     subject = scenario(projects.uv)
     subject.run_agent("echo 'raise SystemExit' | tee -a .venv/lib/*/site-packages/greeting.py")

@@ -366,7 +366,7 @@ def test_detection(
 
 
 SYNC = "uv sync --locked"
-ONLY_DEPENDENCIES = "--no-install-workspace --compile-bytecode"
+ONLY_DEPENDENCIES = "--no-install-workspace"
 WITH_SCRIPT = {"workspaces": ["a"], "scripts": {"test": "mocha", "prepare": "husky"}}
 MEMBER = {"a/package.json": package(scripts={"postinstall": "tsc"})}
 # The committed files, and the expected `install` and `setup`.
@@ -379,7 +379,7 @@ SPLITS = {
     ),
     "Poetry": (
         {"pyproject.toml": "[tool.poetry.dev-dependencies]\npytest = '*'", **TESTS},
-        f"{POETRY} --no-root --compile",
+        f"{POETRY} --no-root",
         POETRY,
     ),
     "requirements": ({"requirements.txt": "pytest", **TESTS}, f"{VENV} -r requirements.txt", None),

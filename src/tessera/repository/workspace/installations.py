@@ -31,7 +31,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from importlib.metadata import PathDistribution
 from pathlib import Path
-from typing import Final, Literal
+from typing import Final, Literal, Protocol
 
 import msgspec
 from msgspec import Struct
@@ -46,7 +46,6 @@ from tessera.repository.git.clone import read_record
 from tessera.repository.git.state_directory import remove_tree, state_home, worktrees_home
 from tessera.repository.git.worktree import Worktree
 
-Run = Callable[[Literal["install", "setup"]], None]  # raises if the command fails
 SLOTS_MAX: Final = 5
 BYTES_MAX: Final = 8 * 2**30  # of all slots; they also take at most half of the free space
 IDLE_US_MAX: Final = 3 * 86_400 * SECOND_US
@@ -57,10 +56,18 @@ _SIZE: Final = "size"  # a file in the slot, which spares reading the record
 RECORD: Final = "tessera-installation"  # in the git directory of a worktree that uses it, or in the pool
 _FILES: Final = "files"
 _HOME: Final = "home"
+_FOR_KEEPING: Final = {"UV_COMPILE_BYTECODE": "1"}  # the bytecode that tests write is deleted after each use
 # Such a path needs no quotes, and fits in the first line of a script.
 _PLAIN_PATH: Final = re.compile(r"[\w./+@-]{1,200}")
 Roots = Mapping[bytes, bytes]  # the current path of each top directory, by its name in the inventory
 Visit = tuple[bytes, bytes, os.stat_result]  # a name, its path and its status
+
+
+class Run(Protocol):
+    """Runs one of a worktree's commands, with further variables. Raises if it fails."""
+
+    def __call__(self, name: Literal["install", "setup"], variables: Mapping[str, str] = ..., /) -> None:
+        """Do nothing if the command is not set."""
 
 
 @dataclass(frozen=True)
@@ -97,7 +104,7 @@ class Reuse:
             return
         before = _untracked(worktree)
         modified = _modified(worktree)
-        run("install")
+        run("install", _FOR_KEEPING)
         made = None
         with suppress(OSError):  # it has unreadable files
             if _modified(worktree) == modified:  # npm makes a workspace's programs executable, for example

@@ -308,6 +308,7 @@ class Workspaces:
         should_stop: Callable[[], bool],
         announce: Callable[[str], AbstractContextManager[object]],
         name: Literal["install", "setup"],
+        variables: Mapping[str, str] = NO_VARIABLES,
     ) -> None:
         """Run one of the two commands, if it is set. Only `setup` can leave servers running."""
         command = self.settings.install if name == "install" else self.settings.setup
@@ -318,7 +319,7 @@ class Workspaces:
             _write(worktree, record)
             result = self.launcher(worktree).run(
                 command,
-                env=env,
+                env={**variables, **env},
                 timeout=self.settings.timeout_seconds,
                 should_stop=should_stop,
                 keep_children=name == "setup",

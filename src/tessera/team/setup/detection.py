@@ -196,14 +196,11 @@ def _split_setup(toolchain: Toolchain) -> _SetupCommands:
         return _SetupCommands(commands, [f"{PIP} --no-deps {editable}"] if editable else [])
     if toolchain.name == "uv" and commands:
         sync, *additions = commands
-        # Bytecode that the tests write is not kept.
-        install = [f"{sync} --no-install-workspace --compile-bytecode", *additions]
+        install = [f"{sync} --no-install-workspace", *additions]
         return _SetupCommands(install, [f"{sync} --inexact" if additions else sync])
     if toolchain.name == "Poetry":
         whole = next(command for command in commands if "poetry install" in command)
-        return _SetupCommands(
-            [f"{each} --no-root --compile" if each == whole else each for each in commands], [whole]
-        )
+        return _SetupCommands([f"{each} --no-root" if each == whole else each for each in commands], [whole])
     return _SetupCommands([], commands)
 
 
