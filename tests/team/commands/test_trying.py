@@ -23,6 +23,7 @@ EDITS = {
     "a new file": "echo mine > new",
     "an ignored file": "echo mine > .env",
     "a patched dependency": "echo mine >> node_modules/lib",
+    "a new file among the dependencies": "echo mine > node_modules/mine",
     "a staged edit": "echo mine > one && git add one && git show HEAD:one > one",
     "a stash": "echo mine > one && git stash -q",
     "a commit that HEAD has left": "git commit -q --allow-empty -m Mine && git checkout -q HEAD~",

@@ -45,6 +45,7 @@ _RECORD: Final = "tessera-try"  # in Tessera's git directory, once the user may 
 _OWN_PACKAGES: Final = {"YARN_ENABLE_GLOBAL_CACHE": "false"}  # Yarn would load code from the shared cache
 _BUSY: Final = BlockingIOError("`tessera try` is using it")
 _IGNORED_CACHES: Final = frozenset({"__pycache__", ".DS_Store"})
+_NODE_CACHES: Final = frozenset({".cache", ".tmp", ".vite", ".vite-temp", ".vitest"})  # in `node_modules`
 _GIT_STATE_COMMANDS: Final = (
     ("--no-optional-locks", "status", "--porcelain", "--untracked-files=no"),
     ("for-each-ref", "refs/heads", "refs/stash"),
@@ -57,7 +58,7 @@ class Contents(Struct, frozen=True):
 
     git: bytes
     files: dict[bytes, bytes]
-    installed: dict[bytes, bytes]  # the files of dependencies, to which running the project adds caches
+    installed: dict[bytes, bytes]  # the size and time of each file of a dependency
 
 
 class _Record(msgspec.Struct, frozen=True):
@@ -286,7 +287,7 @@ def _differs_from(worktree: Worktree, before: Contents) -> bool:
         now = _read_contents(worktree)
     except (GitError, OSError):
         return os.path.lexists(worktree.path)
-    is_patched = any(now.installed.get(name, old) != old for name, old in before.installed.items())
+    is_patched = not now.installed.items() <= before.installed.items()  # a deletion there is no work
     return is_patched or (now.git, now.files) != (before.git, before.files)
 
 
@@ -296,6 +297,8 @@ def _files(directory: Path, *, is_installed: bool, is_root: bool = True) -> Iter
         entries = {entry.name: entry.is_dir(follow_symlinks=False) for entry in listing}
     if is_root:
         entries.pop(".git", None)
+    elif directory.parent.name == "node_modules" and directory.name in _NODE_CACHES:
+        return
     elif directory.name == "node_modules" or "pyvenv.cfg" in entries:
         is_installed = True
     elif "CACHEDIR.TAG" in entries:
