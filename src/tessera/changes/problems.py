@@ -15,6 +15,7 @@ from tessera.core.timestamps import instant_us
 from tessera.queue.models import Question
 
 ENDING: Final = "\nTessera keeps trying, and continues as soon as this is fixed."
+REPLACE: Final = "replace"  # the answer that agrees to the loss of `Kind.HIDDEN_CONTENT`
 
 
 class Kind(StrEnum):
@@ -22,6 +23,7 @@ class Kind(StrEnum):
 
     CHECKOUT = "checkout"  # the user's uncommitted changes, rebase or diverged branch
     DEPENDENCY = "dependency"  # such a task is parked instead; see `tessera.landing.dependencies`
+    HIDDEN_CONTENT = "hidden-content"  # a file that would be replaced has content that git does not see
     IDLE = "idle"  # the agent still runs, but has been silent for as many seconds as the subject says
     MISSING_WORK = MISSING_WORK["kind"]  # the target branch lacks landed work that the task needs
     PROGRAM = "program"  # the agent's program or command cannot start
@@ -39,7 +41,13 @@ def kind_of(question: Question) -> Kind | None:
 
 def takes_answer(question: Question) -> bool:
     """Return False for a problem that only closes when its cause is fixed."""
-    return question.purpose != "problem" or kind_of(question) is Kind.TARGET_FAILS
+    return question.purpose != "problem" or kind_of(question) in (Kind.TARGET_FAILS, Kind.HIDDEN_CONTENT)
+
+
+def agrees_to_replace(question: Question) -> bool:
+    """Return True if the user's answer lets a task replace files with content that git does not see."""
+    answer = str(question.answer).strip(" .`").lower()
+    return kind_of(question) is Kind.HIDDEN_CONTENT and answer in (REPLACE, "yes", "y")
 
 
 def idle_since(question: Question) -> int:

@@ -26,6 +26,7 @@ EVERYDAY: Final[Headings] = {
         "try": ("workers.steering", "Prepare a directory in which you can run a task's change."),
         "open": ("workers.up", "Attach to a running agent, or reopen a task's conversation."),
         "take-over": ("workers.steering", "Stop a task's agent, and finish its branch yourself."),
+        "undo": ("team.undo", "Take a change out of your uncommitted files."),
         "mail": ("message:message", "Read what agents told each other, and send them mail."),
         "down": ("workers.up", "Stop this repository's agents."),
     },

@@ -249,6 +249,8 @@ def _idle(question: models.Question, now_us: int) -> Finding:
 
 def _blocked(questions: Iterable[models.Question]) -> Iterator[Finding]:
     """Group by queue and cause the questions that report a blocked task, such as a failed setup command."""
+    # Only these can be overridden by an answer. Other tasks resume once the problem is fixed.
+    overridable = (Kind.TARGET_FAILS, Kind.MISSING_WORK, Kind.HIDDEN_CONTENT)
     groups: dict[tuple[str, Kind], list[models.Question]] = {}
     for question in questions:
         if kind := kind_of(question):
@@ -263,8 +265,7 @@ def _blocked(questions: Iterable[models.Question]) -> Iterator[Finding]:
             f"tessera answer {first.question_id}",
             count=len(others) + 1,
             subject=kind,
-            # Only these can be overridden by an answer. Other tasks resume once the problem is fixed.
-            question_id=first.question_id if kind in (Kind.TARGET_FAILS, Kind.MISSING_WORK) else "",
+            question_id=first.question_id if kind in overridable else "",
         )
 
 

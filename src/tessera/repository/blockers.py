@@ -57,7 +57,8 @@ def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str]
     for question in context.handover.questions:
         if kind_of(question) is blocked.kind and _reports(context.store, question, message):
             blocked_us = instant_us(context.lease.claimed_at) - instant_us(question.asked_at)
-            backoff = 0 if blocked.kind is Kind.CHECKOUT else BACKOFF_SHARE * blocked_us / SECOND_US
+            is_cheap = blocked.kind in (Kind.CHECKOUT, Kind.HIDDEN_CONTENT)
+            backoff = 0 if is_cheap else BACKOFF_SHARE * blocked_us / SECOND_US
             return Release(max(blocked.retry_seconds, min(backoff, BACKOFF_SECONDS_MAX)))
     text = f"{summary}\n{message}{ENDING}"
     resolve(context)

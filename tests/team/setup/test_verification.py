@@ -2,6 +2,7 @@
 
 import os
 import pty
+import re
 import subprocess
 import sys
 from contextlib import contextmanager
@@ -160,6 +161,32 @@ def test_the_checkout_is_compared_and_the_user_agrees_on_a_terminal(team, projec
     assert users_files(project.path) == before
     lead = team.lead()
     assert "It has landed" in lead.result(lead.change("write a text"))
+
+
+def test_what_the_check_overwrites_in_the_checkout_can_be_restored(team, project):
+    project.commit("test_files.py", TESTS)
+    for name in ("old", "edited", "clean", "gone"):
+        project.commit(name, "committed")
+    ignore(project, "local.ini")
+    project.write("edited", "mine")
+    project.write("new dir/draft", "mine")
+    (project.path / "edited").chmod(0o600)
+    build = "rm -rf gone edited new*; echo built | tee edited clean local.ini output"
+    project.write_config(SCRIPTED, landing={"check": f"{build}; {UNITTEST}"})
+
+    with on_terminal(project, "claude") as expect:
+        expect("Allow this?", "y")
+        expect("A run in your checkout")
+        before = users_files(project.path)
+        expect("Run the check in your checkout too", "y")
+        screen = expect("Let changes land while these tests fail", "n")
+        expect("You are asked before a change lands")
+
+    assert "changed: clean, edited, local.ini; deleted: gone, new dir/draft." in screen
+    assert "New in your checkout: output." in screen
+    subprocess.run(re.search(r"To restore them: ([^\r\n]*)", screen)[1], shell=True, check=True, cwd="/")
+    assert users_files(project.path) == before | {"output": b"built\n"}
+    assert (project.path / "edited").stat().st_mode & 0o777 == 0o600
 
 
 def test_no_agreement_is_offered_for_tests_that_pass_with_the_users_environment(team, project):

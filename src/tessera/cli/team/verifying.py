@@ -33,7 +33,7 @@ from tessera.team.agents.committing.commit_hooks import HOOKS
 from tessera.team.setup import agreed_settings
 from tessera.team.started.records import AGREEMENT, Records, Verification
 from tessera.team.supervisor import verification_process
-from tessera.team.verification import diagnosis
+from tessera.team.verification import checkout_backup, diagnosis
 from tessera.team.verification.baseline import current_verification, digest_of
 
 POLL_SECONDS: Final = 0.1
@@ -67,7 +67,7 @@ def run(
         return run(records, checkout, runtime, again=True, accepts=accepts, asks=asks)
     unagreed = set(last.failing) - results.read_known_failures(state_path).agreed
     if asks and not (accepts or last.comparison) and diagnosis.can_run_in_checkout(settings):
-        last = _compare(records, checkout.root, settings, last)
+        last = _compare(records, checkout, runtime, settings, last)
     _conclude(last, state_path, is_agreed=not unagreed, accepts=accepts, asks=asks)
     return not last.holds_changes
 
@@ -159,14 +159,21 @@ def _follow(is_running: Callable[[], bool], log: Path, seconds: float, runtime: 
     return False
 
 
-def _compare(records: Records, root: Path, settings: TeamConfig, last: Verification) -> Verification:
+def _compare(
+    records: Records, checkout: Checkout, runtime: Runtime, settings: TeamConfig, last: Verification
+) -> Verification:
     """Offer a run in the checkout, once for each verification."""
     _show(f"A run in your checkout shows what only works there. The check is: {settings.landing.tests}")
-    if not plan_prompt.agrees("Run the check in your checkout too, without a sandbox?"):
-        result = replace(last, comparison=("It was not compared with your checkout.",))
-    else:
-        result = diagnosis.with_comparison(last, diagnosis.run_in_checkout(root, settings, click.echo))
-        _show("\n".join(result.comparison))
+    result = replace(last, comparison=("It was not compared with your checkout.",))
+    if plan_prompt.agrees("Run the check in your checkout too, without a sandbox?"):
+        try:
+            with checkout_backup.saving(checkout, runtime, _show):
+                own = diagnosis.run_in_checkout(checkout.root, settings, click.echo)
+        except checkout_backup.NotSaved as error:
+            _show(f"The check has not run in your checkout, because {error}")
+        else:
+            result = diagnosis.with_comparison(last, own)
+            _show("\n".join(result.comparison))
     if records.verification() == last:
         records.save(result)
     return result

@@ -21,7 +21,8 @@ from tessera.core.system.file_lock import try_lock
 # These are in the directory `Repository.state`.
 JOURNAL: Final = "checkout-update.json"
 LOCK: Final = "checkout-update.lock"  # held while an update runs or is undone
-PATCHES: Final = "applied"  # a directory
+ORIGINALS: Final = "checkout-update.files"  # a directory with the files that the journal's update replaces
+PATCHES: Final = "applied"  # a directory, which also has the copies with which changes are undone
 _UNATTENDED: Final = (
     "Tessera undoes it when its agents next run. If they are not running, start them with `tessera team`"
     " or `tessera up`"

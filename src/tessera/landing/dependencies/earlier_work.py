@@ -74,9 +74,8 @@ def catch_up_with_base(context: Context, repository: Repository) -> None:
     tip = repository.local_target()
     base = checkout.git.resolve(HEADS + change.base)
     if base and base != tip and checkout.git.is_ancestor(tip, base) and repository.clone.import_commit(base):
-        TargetBranch(checkout, repository.clone, repository.branch, repository.runtime).fast_forward(
-            tip, base
-        )
+        target = TargetBranch(checkout, repository.clone, repository.branch, repository.runtime)
+        target.fast_forward(tip, base, agreed=team_tasks.replaceable_files(context, checkout.git, tip, base))
 
 
 def reviewed_commit(context: Context, repository: Repository) -> str | None:

@@ -20,6 +20,7 @@ from tessera.changes import chains, competing_attempts, names
 from tessera.changes.calls import call_in
 from tessera.changes.lookups import Lookups, output_of
 from tessera.changes.names import RETURNED, Cause, derived_id
+from tessera.changes.problems import agrees_to_replace
 from tessera.changes.reviews.verdicts import review_in
 from tessera.changes.rounds import addressing
 from tessera.changes.stored import Refused
@@ -34,6 +35,7 @@ from tessera.models import FoundTask
 from tessera.queue.models import Lease, Question, TaskView
 
 if TYPE_CHECKING:
+    from tessera.repository.git.command import Git
     from tessera.worker import Context
 
 KIND: Final = LANDING_KIND
@@ -227,6 +229,12 @@ def read_title(store: Tessera, task_id: str) -> str:
 def leased_title(context: Context) -> str:
     """Return the title of the task that is running, or its id if it has none."""
     return title_of(context.handover.title, context.lease.brief) or context.lease.task_id
+
+
+def replaceable_files(context: Context, git: Git, before: str, after: str) -> list[str]:
+    """Return the files between two commits if the user lets them lose content that git does not see."""
+    is_agreed = any(map(agrees_to_replace, own_questions(context)))
+    return git.changed_files(before, after) if is_agreed else []
 
 
 def own_questions(context: Context, purpose: str | None = None) -> list[Question]:

@@ -34,6 +34,7 @@ from tessera.repository.checks.checker import Checker
 from tessera.repository.config import Workspace
 from tessera.repository.git import checkout_recovery
 from tessera.repository.git.checkout import HEADS
+from tessera.repository.git.checkout_formats import HiddenContent
 from tessera.repository.git.command import Git, GitError, GitKilled
 from tessera.repository.git.remote import PushRejected, Remote
 from tessera.repository.git.repository import Repository
@@ -88,21 +89,26 @@ class Destination:
         answered = [each.question for each in questions if each.answered_at and not each.withdrawn_at]
         checkout_recovery.recover(self._repository.checkout, self._repository.runtime, answered)
 
-    def require_clear(self, before: str, after: str, removed: Collection[str]) -> None:
+    def require_clear(
+        self, before: str, after: str, removed: Collection[str], agreed: Collection[str] = ()
+    ) -> None:
         """Raise `Blocked` if moving from `before` to `after` would overwrite the user's local changes."""
-        self._branch.require_clear(before, after, removed)
+        self._branch.require_clear(before, after, removed, agreed)
 
-    def advance(self, base: Base, commit: str, removed: Collection[str]) -> bool:
+    def advance(
+        self, base: Base, commit: str, removed: Collection[str], agreed: Collection[str] = ()
+    ) -> bool:
         """Fast-forward the target branch from `base` to `commit`, which has passed the check.
 
         Return False if the branch has moved since `base`, or if the user has edited an affected file.
-        `removed` are the files that agents have deleted, and not merely stopped tracking.
+        `removed` are the files that agents have deleted, and not merely stopped tracking. `agreed` are those
+        that the user allows to lose content that git does not see.
         """
         try:
-            return self._branch.fast_forward(base.commit, commit, removed)
+            return self._branch.fast_forward(base.commit, commit, removed, agreed)
         except Blocked:
             try:
-                self.require_clear(base.commit, commit, removed)
+                self.require_clear(base.commit, commit, removed, agreed)
             except Blocked:
                 # The user edited a file during the check. Merging again finds the affected branch.
                 return False
@@ -141,19 +147,23 @@ class FilesDestination(Destination):
         """Take a new snapshot of the user's files."""
         uncommitted.update_target(self._repository)
 
-    def require_clear(self, before: str, after: str, removed: Collection[str]) -> None:
+    def require_clear(
+        self, before: str, after: str, removed: Collection[str], agreed: Collection[str] = ()
+    ) -> None:
         """Raise `Stopped` if the merge must be redone, or `Blocked` if a file is in the way for good."""
         try:
-            self._branch.require_clear(before, after, removed)
+            self._branch.require_clear(before, after, removed, agreed)
         except Blocked:
             if self._is_outdated(before, after):
                 raise Stopped from None
             raise
 
-    def advance(self, base: Base, commit: str, removed: Collection[str]) -> bool:
+    def advance(
+        self, base: Base, commit: str, removed: Collection[str], agreed: Collection[str] = ()
+    ) -> bool:
         """Write the files that differ in `commit`. Return False if the merge must be redone."""
         try:
-            is_applied = self._branch.fast_forward(base.commit, commit, removed)
+            is_applied = self._branch.fast_forward(base.commit, commit, removed, agreed)
         except Blocked:
             if self._is_outdated(base.commit, commit):
                 return False
@@ -211,11 +221,15 @@ class RemoteDestination(Destination):
             return Base(tip, tip)
         return Base(local if git.is_ancestor(tip, local) else self._merge(tip, local), tip)
 
-    def require_clear(self, before: str, after: str, removed: Collection[str]) -> None:
+    def require_clear(
+        self, before: str, after: str, removed: Collection[str], agreed: Collection[str] = ()
+    ) -> None:
         """Raise `Blocked` if the user has to push first. A push cannot overwrite uncommitted changes."""
         self._remote.require_hook_can_run(after)
 
-    def advance(self, base: Base, commit: str, removed: Collection[str]) -> bool:
+    def advance(
+        self, base: Base, commit: str, removed: Collection[str], agreed: Collection[str] = ()
+    ) -> bool:
         """Push `commit`, which has passed the check command, to the remote's target branch.
 
         Return False if the target branch has changed since `base`, so the merge must be redone. Raise
@@ -300,6 +314,8 @@ class RemoteDestination(Destination):
         try:
             if not self._branch.fast_forward(local, tip, removed):
                 return f"it has moved. Run: git pull --rebase {remote.argument} {target}"
+        except HiddenContent as hidden:
+            return f"{hidden.loss}: keep a copy. Then run: git pull {remote.argument} {target}"
         except Blocked as blocked:
             return f"{blocked}. Then run: git pull {remote.argument} {target}"
         remote.track(target, tip)

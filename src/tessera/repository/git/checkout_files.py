@@ -31,6 +31,7 @@ from tessera.repository.blockers import Blocked
 from tessera.repository.git.checkout import HEADS
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.command import NETWORK_SECONDS, Git, joined
+from tessera.repository.git.settings import quoted
 
 PATHSPECS_MAX: Final = 100  # git lists the whole index faster than it matches more
 _SCRATCH: Final = "tessera-update"  # in the git directory
@@ -82,6 +83,15 @@ class Staging(NamedTuple):
     directory: Path
     sparse: Collection[str]  # the paths that a sparse checkout leaves out
     settings: list[bytes]  # under which git wrote them
+    git: Git  # runs commands in `directory`
+
+    def differing(self, changes: Sequence[PathChange]) -> list[PathChange]:
+        """Return the changes whose files no longer match their new entries, in git's judgement."""
+        if not changes:
+            return []
+        _set_entries(self.git, changes)  # or git would judge by the sizes
+        modified = set(self.git.fields("ls-files", "-z", "--modified"))
+        return [change for change in changes if change.name in modified]
 
 
 class Edited(Exception):
@@ -191,7 +201,16 @@ class CheckoutFiles:
         git.run("read-tree", "-m", "-u", before, after, timeout=NETWORK_SECONDS)  # a download may hang
         flush(directory / name for name in added)
         entries = git.fields("ls-files", "-z", "-t") if "core.sparsecheckout" in config else ()
-        return Staging(directory, {entry[2:] for entry in entries if entry.startswith("S")}, settings)
+        return Staging(directory, {entry[2:] for entry in entries if entry.startswith("S")}, settings, git)
+
+    def check_out(self, entries: Mapping[str, str], objects: Git, scratch: Path) -> Path:
+        """Write entries of the repository `objects` below `scratch`, and return their directory."""
+        assert objects.git_dir is not None
+        git = _with_index(self.git, scratch / "index", *_PLAIN_INDEX)
+        _set_entries(git, [PathChange(name, "", entry) for name, entry in entries.items()])
+        env = {"GIT_ALTERNATE_OBJECT_DIRECTORIES": quoted(str(objects.git_dir / "objects"))}
+        git.run("checkout-index", "--all", f"--prefix={scratch}/files/", env=env, timeout=NETWORK_SECONDS)
+        return scratch / "files"
 
     def settings(self) -> list[bytes]:
         """Return the content of the files that decide which paths a sparse checkout has."""

@@ -36,10 +36,11 @@ from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import locked
 from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.repository.blockers import Blocked
-from tessera.repository.git import stale_locks
+from tessera.repository.git import checkout_copies, checkout_formats, stale_locks
 from tessera.repository.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
-from tessera.repository.git.checkout_files import CheckoutFiles, Edited, changes_between, listed
+from tessera.repository.git.checkout_files import CheckoutFiles, Edited, changes_between, flush, listed
 from tessera.repository.git.command import GitError
+from tessera.repository.git.state_directory import remove_tree
 
 POLL_SECONDS: Final = 0.02
 BUSY_SECONDS: Final = 10.0
@@ -201,6 +202,8 @@ def exclusive(checkout: Checkout, runtime: Runtime, answered: Collection[str] = 
         finally:
             for files in worktrees.values():
                 files.clean_up()
+            if not (checkout.state / checkout_update.JOURNAL).exists():
+                remove_tree(checkout.state / checkout_update.ORIGINALS)
 
 
 def recover(checkout: Checkout, runtime: Runtime, answered: Collection[str] = ()) -> None:
@@ -219,7 +222,8 @@ def undo_unless_finished(
     stale_locks.remove(branch_locks(checkout, update.branch), checkout.directories())
     try:
         has_patch = update.is_uncommitted and checkout_update.patch(checkout.state, update.after).exists()
-        edited = _undo(files, update) if files and not has_patch else ()
+        originals = checkout.state / checkout_update.ORIGINALS
+        edited = _undo(files, update, originals) if files and not has_patch else ()
     except (GitError, OSError, Edited) as error:
         raise _incomplete(checkout, update, f"Tessera could not undo it yet: {error}") from None
     problem = _EDITED.format(names=listed(edited))
@@ -267,7 +271,7 @@ def _resume(
         raise _incomplete(checkout, update, f"Tessera could not undo it yet: {error}") from None
 
 
-def _undo(files: CheckoutFiles, update: Update) -> set[str]:
+def _undo(files: CheckoutFiles, update: Update, originals: Path) -> set[str]:
     """Restore what is exactly as `update` leaves it. Return the files that match neither version."""
     git = files.git
     head = git.resolve("HEAD")
@@ -284,6 +288,7 @@ def _undo(files: CheckoutFiles, update: Update) -> set[str]:
     written = [change for change in written if change.name not in original]
     stamps = {change.name: files.stamp(change.name) for change in written}
     updated = files.matching({change.name: change.old for change in written})
+    updated -= checkout_formats.with_hidden_content(files, git, (c for c in written if c.name in updated))
     index = files.indexed([change.name for change in changes])
     entries = [each for each in changes if index[each.name].entry == each.old and not update.is_uncommitted]
     edited = stamps.keys() - updated
@@ -291,6 +296,9 @@ def _undo(files: CheckoutFiles, update: Update) -> set[str]:
     if updated or entries:
         staging = files.stage(update.after, update.before, all_changes)
         skipped.update(staging.sparse)
+        for name in updated.intersection(checkout_copies.files_below(originals)):
+            checkout_copies.copy_file(originals, staging.directory, name)  # with what git does not see
+            flush([staging.directory / name])
         for change in (change for change in written if change.name in updated):
             if any(files.in_the_way(change)):
                 edited.add(change.name)

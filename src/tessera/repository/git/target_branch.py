@@ -12,7 +12,7 @@ from __future__ import annotations
 import hashlib
 import os
 import shlex
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache
@@ -22,22 +22,28 @@ from typing import Final
 import msgspec
 
 from tessera.changes.problems import Kind
-from tessera.core.limits import SECOND_US
 from tessera.core.locations import checkout_update
 from tessera.core.locations.checkout_update import Update
 from tessera.core.runtime import Runtime
 from tessera.core.system.disk_writes import sync_directory, write_atomically
 from tessera.repository.blockers import Blocked
-from tessera.repository.git import checkout_files, checkout_recovery
+from tessera.repository.git import checkout_copies, checkout_files, checkout_formats, checkout_recovery
 from tessera.repository.git.checkout import HEADS, Checkout
-from tessera.repository.git.checkout_files import CheckoutFiles, Edited, Staging, changes_between, flush
+from tessera.repository.git.checkout_copies import Copies, copy_file
+from tessera.repository.git.checkout_files import (
+    CheckoutFiles,
+    Edited,
+    PathChange,
+    Staging,
+    changes_between,
+    flush,
+)
 from tessera.repository.git.checkout_recovery import Busy
 from tessera.repository.git.clone import SNAPSHOT_REFS, Clone
 from tessera.repository.git.command import DISK_FULL, NETWORK_SECONDS, GitError, GitKilled
 
 _REFLOG_MESSAGE: Final = "tessera: fast-forward"  # in the reflogs
 _FREE_SPACE: Final = "\nThe disk of {} is full: free some space. Your files are unchanged."
-PATCH_SECONDS: Final = 30 * 86_400  # for which a change can be undone
 _TRIED: Final = "-tried/"  # after `ref`, in the ref that keeps the commit of an update
 _PATCH_COMMAND: Final = ("diff-tree", "--patch", "--binary", "--no-renames")
 
@@ -51,25 +57,29 @@ class TargetBranch:
     name: str
     runtime: Runtime
 
-    def require_clear(self, before: str, after: str, removed: Collection[str] = ()) -> None:
+    def require_clear(
+        self, before: str, after: str, removed: Collection[str] = (), agreed: Collection[str] = ()
+    ) -> None:
         """Raise `Blocked` if the user's work is in the way from `before` to a commit of the private clone.
 
         This takes no lock, and only saves a useless check. `fast_forward` decides.
         """
         try:
-            self._require_no_obstacle(self._find_worktree(), before, after, removed)
+            self._predict_obstacle(self._find_worktree(), before, after, removed, agreed)
         except Blocked:
             worktree = self._find_worktree()
             if self._is_at(before) and not checkout_recovery.has_writer(self._worktrees_to_lock(worktree)):
                 # Test again, because a git command may have been running the first time.
-                self._require_no_obstacle(worktree, before, after, removed)
+                self._predict_obstacle(worktree, before, after, removed, agreed)
 
-    def fast_forward(self, before: str, after: str, removed: Collection[str] = ()) -> bool:
+    def fast_forward(
+        self, before: str, after: str, removed: Collection[str] = (), agreed: Collection[str] = ()
+    ) -> bool:
         """Move the branch from `before` to `after`, a commit of the private clone.
 
         Return False if it is no longer at `before`, and raise `Blocked` if anything else prevents the move.
         Nothing has changed then, unless the error says so. A deleted file that git ignores stays in the
-        worktree, unless it is among `removed`.
+        worktree, unless it is among `removed`. Only files in `agreed` may lose content that git does not see.
         """
         changes = changes_between(self.clone.git, before, after)
         # Retries reuse the staged files. `_settings` is only a part of the cache's key.
@@ -81,7 +91,7 @@ class TargetBranch:
                 self.clone.export_commit(after)
                 update = self._begin(before, after)
                 has_moved = checkout_recovery.retry_while_busy(
-                    lambda: self._attempt_update(update, removed, staged, lock), self.runtime
+                    lambda: self._attempt_update(update, removed, agreed, staged, lock), self.runtime
                 )
         except Busy as busy:
             raise Blocked(Kind.CHECKOUT, str(busy)) from None
@@ -101,7 +111,12 @@ class TargetBranch:
         return Update(self.name, before, after, git_dir=None)
 
     def _attempt_update(
-        self, update: Update, removed: Collection[str], staged: Callable[..., Staging], lock: int
+        self,
+        update: Update,
+        removed: Collection[str],
+        agreed: Collection[str],
+        staged: Callable[..., Staging],
+        lock: int,
     ) -> bool:
         """Do the slow work, such as running filters, and then the update itself under git's locks."""
         worktree = self._find_worktree()
@@ -115,7 +130,7 @@ class TargetBranch:
             if not self._is_at(update.before):
                 return False
             if worktree and staging:
-                self._update_worktree(worktree, update, removed, staging, lock)
+                self._update_worktree(worktree, update, removed, agreed, staging, lock)
             else:
                 self._require_no_obstacle(None, update.before, update.after, removed)
                 checkout_update.save(self.checkout.state, update)
@@ -126,7 +141,13 @@ class TargetBranch:
         return True
 
     def _update_worktree(
-        self, files: CheckoutFiles, update: Update, removed: Collection[str], staging: Staging, lock: int
+        self,
+        files: CheckoutFiles,
+        update: Update,
+        removed: Collection[str],
+        agreed: Collection[str],
+        staging: Staging,
+        lock: int,
     ) -> None:
         changes = changes_between(self.clone.git, update.before, update.after)
         stamps = {change.name: files.stamp(change.name) for change in changes}  # before they are checked
@@ -134,10 +155,15 @@ class TargetBranch:
         skipped = {name for name in stamps if index[name].is_skipped or name in staging.sparse}
         end = self._prepare_ending(files, update, kept, skipped, lock)
         untouched = {*kept, *(name for name in skipped if not stamps[name])}
+        written = [change for change in changes if change.name not in untouched]
+        hidden = self._require_agreement(files, written, agreed)
+        checkout_formats.pass_on(files, written, staging)
+        checkout_copies.save_originals(files, (change.name for change in written), self.checkout.state)
+        self._keep_copies(files, update, staging, kept, hidden)
         checkout_update.save(self.checkout.state, self._journal(files, update, untouched))
         unplaced = set(stamps)
         try:
-            for change in (change for change in changes if change.name not in untouched):
+            for change in written:
                 files.place(change, staging, stamps[change.name])
                 unplaced.remove(change.name)
             files.finish_directories(changes, staging.sparse)
@@ -149,6 +175,25 @@ class TargetBranch:
         if not update.is_uncommitted:
             with suppress(GitError, GitKilled, OSError):  # this saves the user's next command some reading
                 files.refresh_index()
+
+    def _keep_copies(
+        self,
+        files: CheckoutFiles,
+        update: Update,
+        staging: Staging,
+        kept: Collection[str],
+        hidden: Collection[str],
+    ) -> None:
+        """Keep the originals that git's history will not have: those with `hidden` content."""
+        if hidden:
+            copies = self._copies(update.after)
+            copies.begin(self.runtime)
+            for name in hidden:
+                copy_file(files.root, copies.before, name)
+            checkout_copies.flush_tree(copies.directory)
+
+    def _copies(self, commit: str) -> Copies:
+        return Copies(checkout_update.patch(self.checkout.state, commit).with_suffix(""))
 
     def _prepare_ending(
         self,
@@ -198,6 +243,29 @@ class TargetBranch:
                     *command, env={"TESSERA_HOOK": str(hook)}, hooks=True, timeout=NETWORK_SECONDS
                 )
 
+    def _predict_obstacle(
+        self,
+        worktree: CheckoutFiles | None,
+        before: str,
+        after: str,
+        removed: Collection[str],
+        agreed: Collection[str],
+    ) -> None:
+        kept, _ = self._require_no_obstacle(worktree, before, after, removed)
+        if worktree:
+            changes = changes_between(self.clone.git, before, after)
+            with suppress(GitError, OSError):  # the update reports a failing filter or a full disk
+                self._require_agreement(worktree, [each for each in changes if each.name not in kept], agreed)
+
+    def _require_agreement(
+        self, files: CheckoutFiles, changes: Sequence[PathChange], agreed: Collection[str]
+    ) -> set[str]:
+        """Return the files that would lose content that git does not see, if all of them are in `agreed`."""
+        hidden = checkout_formats.with_hidden_content(files, self.clone.git, changes)
+        if unagreed := hidden.difference(agreed):
+            raise checkout_formats.HiddenContent(unagreed, self.checkout.state / checkout_update.PATCHES)
+        return hidden
+
     def _require_no_obstacle(
         self, worktree: CheckoutFiles | None, before: str, after: str, removed: Collection[str]
     ) -> checkout_files.Clearance:
@@ -240,7 +308,7 @@ class UncommittedFiles(TargetBranch):
     """Applies a change to the files of the worktree that has the branch `name` checked out.
 
     The index and the branch stay as they are. The steps are those of a fast-forward, except that the last one
-    saves a patch with which the user can undo the change.
+    saves the change's patch. Exact copies of the files, from before and after, let the user undo it.
 
     Why: docs/decisions/coding-agents.md#uncommitted-files-are-a-target-like-any-other
     """
@@ -261,7 +329,10 @@ class UncommittedFiles(TargetBranch):
 
     def undo_command(self, commit: str) -> str:
         """Return the command that takes an applied commit's change out of the files again."""
-        root = self.checkout.checked_out_in(self.name) or self.checkout.root
+        copies = self._copies(commit)
+        if copies.root():
+            return copies.undo_command()
+        root = self.checkout.checked_out_in(self.name) or self.checkout.root  # an earlier release applied it
         patch = checkout_update.patch(self.checkout.state, commit)
         return shlex.join(["git", "-C", str(root), "apply", "--reverse", "--whitespace=nowarn", str(patch)])
 
@@ -300,24 +371,53 @@ class UncommittedFiles(TargetBranch):
             names = checkout_files.listed(skipped)
             raise Blocked(Kind.CHECKOUT, f"your sparse checkout leaves out {names}: add that to it")
         git = self.clone.git
-        commits = git.text(
-            "rev-list", "--reverse", "--first-parent", f"{update.before}..{update.after}"
-        ).split()
         paths = [f":(exclude,literal){name}" for name in kept]
-        patches = {commit: git.run(*_PATCH_COMMAND, f"{commit}^", commit, "--", *paths) for commit in commits}
+        patches = {
+            commit: git.run(*_PATCH_COMMAND, f"{commit}^", commit, "--", *paths)
+            for commit in self._commits(update)
+        }
         return lambda: self._save(patches)
 
+    def _commits(self, update: Update) -> list[str]:
+        """Return the commit of each change that `update` applies, the oldest first."""
+        revisions = f"{update.before}..{update.after}"
+        return self.clone.git.text("rev-list", "--reverse", "--first-parent", revisions).split()
+
+    def _keep_copies(
+        self,
+        files: CheckoutFiles,
+        update: Update,
+        staging: Staging,
+        kept: Collection[str],
+        hidden: Collection[str],
+    ) -> None:
+        """Keep each change's files from before and after it, as if the changes were applied one by one."""
+        latest: dict[str, Path] = {}  # the directory with a path's version after the changes so far
+        parent = update.before
+        for commit in self._commits(update):
+            changes = [
+                each for each in changes_between(self.clone.git, parent, commit) if each.name not in kept
+            ]
+            result = staging
+            if (parent, commit) != (update.before, update.after):
+                result = files.stage(parent, commit, changes)
+                checkout_formats.pass_on(files, changes, result)
+            copies = self._copies(commit)
+            copies.begin(self.runtime)
+            for change in changes:
+                if change.old:
+                    copy_file(latest.get(change.name, files.root), copies.before, change.name)
+                if change.new:
+                    copy_file(result.directory, copies.after, change.name)
+                    latest[change.name] = copies.after
+            copies.finish(files.root)
+            parent = commit
+
     def _save(self, patches: dict[str, bytes]) -> None:
-        """Write each change's patch, the newest last, and delete those that have expired."""
-        directory = self.checkout.state / checkout_update.PATCHES
-        directory.mkdir(mode=0o700, exist_ok=True)
-        for file in directory.iterdir():
-            with suppress(OSError):
-                if file.stat().st_mtime < self.runtime.now_us() / SECOND_US - PATCH_SECONDS:
-                    file.unlink()
+        """Write each change's patch, the newest last."""
         for commit, patch in patches.items():
             write_atomically(checkout_update.patch(self.checkout.state, commit), patch)
-        sync_directory(directory)
+        sync_directory(self.checkout.state / checkout_update.PATCHES)
 
     def _run_hook(self, before: str) -> None:
         """Run no hook, because git has merged nothing."""

@@ -46,7 +46,7 @@ _NOT_FOUND: Final = re.compile(
 )
 _STALE_LOCK: Final = re.compile(r"--locked`?\s+was\s+(provided|passed)")
 _VERSION: Final = re.compile(r"\d+\.\d+")
-_BY_PRODUCTS: Final = re.compile(
+BY_PRODUCTS: Final = re.compile(
     r"__pycache__|.*\.pyc|\.\w*_?cache|\.coverage|\.DS_Store|\.idea|\.vscode|\.claude|\.codex|\.opencode"
     rf"|\.husky|tessera\.db.*|{re.escape(CONTROL_DIRECTORY)}|{re.escape(FILE)}"
 )
@@ -180,7 +180,7 @@ class _Search:
         """Return True if a worktree differs in `path`. Most suites skip tests, so that needs evidence."""
         is_generated = status in ("!!", "??") and os.path.lexists(self._worktree.path / path)
         is_environment = (self._root / path / "pyvenv.cfg").exists()  # a copy would not work
-        if is_generated or is_environment or any(map(_BY_PRODUCTS.fullmatch, path.parts)):
+        if is_generated or is_environment or any(map(BY_PRODUCTS.fullmatch, path.parts)):
             return False
         return self._has_failed or self._is_named(path)
 
