@@ -28,7 +28,7 @@ from tessera.landing.lifecycle.work import work_in
 from tessera.queue.models import TaskView
 from tessera.repository import config
 from tessera.repository.git.checkout import HEADS
-from tessera.repository.git.command import GitError
+from tessera.repository.git.command import GitError, joined
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import name_of
@@ -155,7 +155,10 @@ def _commit_files(worktree: Worktree, base: str) -> str | None:
         env = {**worktree.git.env, **dates, "GIT_INDEX_FILE": os.path.join(scratch, "index")}
         git = replace(worktree.git, env=env, synchronize=lambda: None)
         git.run("read-tree", base)
-        git.run("add", "--all")
+        names = git.fields("ls-files", "-z", "--cached", "--others", "--exclude-standard")
+        large = worktree.size_limit.exceeded_by_files(git, names)
+        pathspecs = joined([".", *(f":(exclude,literal){name}" for name in large)])
+        git.run("add", "--all", "--pathspec-from-file=-", "--pathspec-file-nul", stdin=pathspecs)
         tree = git.text("write-tree")
         if tree == git.text("rev-parse", f"{base}^{{tree}}"):
             return None

@@ -217,10 +217,21 @@ def test_hooks_can_be_turned_off(project: Project, workers: Workers) -> None:
     assert project.files() == ["README", "a.txt"]
 
 
+LARGE_FILE_ENDINGS = {
+    "left": "true",
+    "staged although ignored": "echo dump >> $(git rev-parse --git-dir)/info/exclude; git add --force dump",
+    "committed": f"{UNCHECKED_COMMIT} Own",
+    "committed and removed": f"{UNCHECKED_COMMIT} Own; git rm -q dump; {UNCHECKED_COMMIT} Removed",
+}
+
+
+def is_stored(project: Project, content: bytes) -> bool:
+    """Return True if the user's repository or the private clone has `content`, even without a ref."""
+    return any(has_object(project, each, content) for each in (project.path / ".git", project.state / "git"))
+
+
 @pytest.mark.costly
-@pytest.mark.parametrize(
-    "finish", [f"{UNCHECKED_COMMIT} Own; git rm -q dump; {UNCHECKED_COMMIT} Removed", "true"]
-)
+@pytest.mark.parametrize("finish", LARGE_FILE_ENDINGS.values(), ids=LARGE_FILE_ENDINGS)
 def test_a_large_file_is_in_no_history(project: Project, workers: Workers, origin: Path, finish: str) -> None:
     """A large file that the repository already has may still be edited or renamed."""
     project.commit("data", "old\n" * 5_000)
@@ -233,4 +244,20 @@ def test_a_large_file_is_in_no_history(project: Project, workers: Workers, origi
     (error,) = workers.errors("a")
     assert "limit of 0.01 MB: dump (" in error
     assert project.files() == ["README", "data", "renamed"]
+    assert (project.path / "data").read_text().endswith("new\n")
     assert not has_object(project, origin, b"9999\n10000\n")
+    assert not is_stored(project, b"9999\n10000\n")
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("ending", ["left", "committed"])
+def test_unfinished_work_is_saved_without_a_large_file(
+    project: Project, workers: Workers, ending: str
+) -> None:
+    work = f"touch small; seq 10000 > dump; seq 10000 > README; {LARGE_FILE_ENDINGS[ending]}"
+    workers.task("a", f"{work}; exit 1", "true")
+
+    workers.drain(max_file_mb=0.01)
+
+    assert project.git("diff", "--name-only", "main", "tessera/a/1") == "small"
+    assert not is_stored(project, b"9999\n10000\n")

@@ -124,10 +124,11 @@ def test_an_old_directory_is_removed_and_torn_down_unless_it_is_in_use(project, 
 def test_unfinished_work_can_be_tried_while_it_runs_and_after_it_is_cancelled(project, workers):
     workers.task("a")
     assert "has no change to try" in attempt(project).stderr
-    with running(project, Agents(command="echo half > one; sleep 600")):
+    with running(project, Agents(command="truncate -s 30M huge; echo half > one; sleep 600")):
         written(project, "one")
         assert (tried(project) / "one").read_text() == "half\n"
-        assert shell(project, project.worktree_path("a+1"), "git status --short") == "?? one\n"
+        assert not (tried(project) / "huge").exists()
+        assert shell(project, project.worktree_path("a+1"), "git status --short") == "?? huge\n?? one\n"
         project.store.cancel("a", "Not needed.")
 
     assert (tried(project) / "one").read_text() == "half\n"

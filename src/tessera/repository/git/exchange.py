@@ -16,8 +16,8 @@ import re
 import shutil
 import zlib
 from collections import defaultdict
-from collections.abc import Collection, Iterable
-from contextlib import suppress
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -31,6 +31,8 @@ from tessera.repository.git.agent_repository import AgentRepository
 from tessera.repository.git.checkout import HEADS
 from tessera.repository.git.clone import Clone, content_of
 from tessera.repository.git.command import DISK_FULL, Git, GitError, joined
+from tessera.repository.git.large_files import SizeLimit
+from tessera.repository.git.settings import quoted
 from tessera.repository.git.state_directory import remove_tree
 
 BRANCH_FILE: Final = "tessera-branch"  # names the attempt's branch, even if the agent has left it
@@ -56,6 +58,10 @@ class InvalidObjects(GitError):
     """Git objects from the agent's repository are missing, corrupt or malformed."""
 
 
+class _TooLarge(InvalidObjects):
+    """The agent's commits add an oversize file."""
+
+
 class _Record(msgspec.Struct):
     """The state of the agent's and Tessera's git directories after they were last synced."""
 
@@ -75,6 +81,7 @@ class Exchange:
         self._own = git.git_dir
         self._agent = agent
         self._mutex = self._own / _MUTEX
+        self._size_limit = SizeLimit(self._own)
 
     def branch_ref(self) -> str | None:
         """Return the ref of the task's branch, or None if the worktree has no branch.
@@ -91,7 +98,7 @@ class Exchange:
 
         The sync covers HEAD, the task's branch and the index, in both directions. If the agent's new commits
         have missing or corrupt objects, discard those commits and raise `GitError`. The working files are
-        kept.
+        kept. Commits with an oversize file are discarded too, but only `SizeLimit` reports that.
         """
         with locked(self._mutex):
             stored = untrusted_files.read(self._own, RECORD, ref_files.TEXT_BYTES_MAX) or b""
@@ -106,7 +113,7 @@ class Exchange:
             content = msgspec.msgpack.encode(record)
             if content != stored:
                 write_atomically(self._own / RECORD, content, sync=False)
-        if problem:
+        if problem and not isinstance(problem, _TooLarge):
             raise GitError(
                 f"the worktree's new commits are invalid, so Tessera dropped them: {problem}\n"
                 "The changes are still in the worktree's files, and can be committed again."
@@ -115,7 +122,7 @@ class Exchange:
     def receive_commit(self, commit: str) -> None:
         """Copy one of the agent's commits to the clone. Raise `InvalidObjects` if it is damaged."""
         with locked(self._mutex):
-            self._receive_objects([f"{commit}^{{commit}}"], list(filter(None, [self._git.resolve("HEAD")])))
+            self._receive_commits([commit], list(filter(None, [self._git.resolve("HEAD")])))
 
     def _exchange_refs(self, record: _Record) -> InvalidObjects | None:
         """Sync HEAD, the branch and a merge in progress. Return the error if the agent's commits are invalid.
@@ -150,7 +157,7 @@ class Exchange:
 
     def _receive(self, changed: dict[str, str | None], ours: dict[str, str | None]) -> None:
         if commits := _commits(changed):
-            self._receive_objects([f"{commit}^{{commit}}" for commit in commits], _commits(ours))
+            self._receive_commits(commits, _commits(ours))
         for name, value in changed.items():
             if value is None:
                 (self._own / name).unlink(missing_ok=True)
@@ -161,8 +168,28 @@ class Exchange:
             else:
                 self._git.run("update-ref", "--no-deref", name, value)
 
-    def _receive_objects(self, wanted: list[str], known: list[str]) -> None:
-        _import_objects(self._clone, self._agent.path, self._own / QUARANTINE, wanted, known)
+    def _receive_commits(self, commits: list[str], known: list[str]) -> None:
+        """Copy commits to the clone, unless they add an oversize file. It already has those in `known`."""
+        revisions = [*(f"{commit}^{{commit}}" for commit in commits), *(f"^{commit}" for commit in known)]
+        with _quarantined(self._clone, self._agent.path, self._own / QUARANTINE) as incoming:
+            large = self._size_limit.exceeded_by_objects(self._clone.git, incoming.objects)
+            paths = incoming.paths(revisions) if large else {}
+            files = {paths[blob]: size for blob, size in large.items() if blob in paths}
+            if files := self._size_limit.without_tracked(self._git, files):
+                self._size_limit.record_committed(files)
+                raise _TooLarge("a file is larger than `max_file_mb`")
+            incoming.accept(revisions)
+
+    def _receive_blobs(self, blobs: list[tuple[str, str]]) -> Collection[str]:
+        """Copy the blobs of `(path, id)` pairs to the clone. Return the paths left out for their size."""
+        if not blobs:
+            return ()
+        with _quarantined(self._clone, self._agent.path, self._own / QUARANTINE) as incoming:
+            large = self._size_limit.exceeded_by_objects(self._clone.git, incoming.objects)
+            files = {name: large[blob] for name, blob in blobs if blob in large}
+            refused = self._size_limit.without_tracked(self._git, files)
+            incoming.accept([f"{blob}^{{blob}}" for name, blob in blobs if name not in refused])
+        return refused
 
     def _exchange_index(self, record: _Record) -> None:
         theirs = _signature(self._agent.path)
@@ -202,12 +229,15 @@ class Exchange:
             names = [name for name in ours | theirs if ours.get(name) != theirs.get(name)]
             added = [(*entry.split(" ", 1), name) for name in names for entry in theirs.get(name, ())]
             # `info` is "MODE ID STAGE". The mode 160000 is a submodule, which has no blob.
-            if blobs := [f"{info.split()[1]}^{{blob}}" for _, info, _ in added if not info.startswith("16")]:
-                self._receive_objects(blobs, [])
+            blobs = [(name, info.split()[1]) for _, info, name in added if not info.startswith("16")]
+            refused = self._receive_blobs(blobs)
         except GitError as error:
             if DISK_FULL.search(str(error)):
                 raise
             return False
+        self._size_limit.record_staged(refused)
+        names = [name for name in names if name not in refused]
+        added = [(tag, info, name) for tag, info, name in added if name not in refused]
         removed = [f"0 {ours[name][0].split()[2]}\t{name}" for name in names if name in ours]
         self._update_index(["--index-info"], [*removed, *(f"{info}\t{name}" for _, info, name in added)])
         # In the tags of `git ls-files -v`, "S" means skip-worktree, and lower case means assume-unchanged.
@@ -287,43 +317,61 @@ def is_plain_path(name: str) -> bool:
     return {"", ".", "..", ".git"}.isdisjoint(name.lower().split("/"))
 
 
-def _import_objects(
-    clone: Clone, source: Path, quarantine: Path, wanted: Collection[str], known: Collection[str]
-) -> None:
-    """Add the `wanted` objects, and all that they refer to, to the clone in one verified pack.
+class _Incoming:
+    """A copy of the agent's git objects, in the directory `quarantine` that only Tessera can write."""
 
-    Args:
-        clone: The destination.
-        source: The agent's git directory.
-        quarantine: A directory that only Tessera can write. The agent's object files are copied here, and
-            kept for the next call.
-        wanted: Revisions in the form `ID^{TYPE}`.
-        known: Commits that the clone already has, so that git can skip their history.
+    def __init__(self, clone: Clone, quarantine: Path) -> None:
+        self.objects = quarantine / "objects"
+        self._clone = clone
+        self._quarantine = quarantine
+        self._env = {
+            "GIT_OBJECT_DIRECTORY": str(self.objects),
+            "GIT_ALTERNATE_OBJECT_DIRECTORIES": quoted(str(clone.git_dir / "objects")),
+        }
 
-    Raises:
-        InvalidObjects: An object is missing, corrupt or malformed. The clone is unchanged.
+    def paths(self, revisions: list[str]) -> dict[str, str]:
+        """Map the id of each object in `revisions` to a path that it has there."""
+        lines = self._run(revisions, "rev-list", "--objects", "--stdin").split("\n")
+        return {object_id: name for object_id, _, name in (line.partition(" ") for line in lines)}
+
+    def accept(self, revisions: list[str]) -> None:
+        """Add the objects in `revisions`, and all that they refer to, to the clone in one verified pack."""
+        command = (
+            "-c",
+            "pack.packSizeLimit=0",
+            "pack-objects",
+            "--quiet",
+            "--revs",
+            "--local",
+            "--non-empty",
+        )
+        name = self._run(revisions, *command, str(self._quarantine / "new")).strip()
+        if name:  # this computes every id again, and checks that nothing is missing
+            strict = "--strict=" + ",".join(f"{flaw}=ignore" for flaw in _TOLERATED_FLAWS)
+            self._clone.git.run("index-pack", "--stdin", strict, stdin=self._quarantine / f"new-{name}.pack")
+        for file in self._quarantine.glob("new-*"):
+            file.unlink()
+
+    def _run(self, revisions: list[str], *command: str) -> str:
+        stdin = "".join(f"{line}\n" for line in revisions).encode()
+        return os.fsdecode(self._clone.git.run(*command, stdin=stdin, env=self._env))
+
+
+@contextmanager
+def _quarantined(clone: Clone, source: Path, quarantine: Path) -> Iterator[_Incoming]:
+    """Copy the objects of the agent's git directory `source`. They stay for the next call, unless this fails.
+
+    Raise `InvalidObjects` if git finds one missing, corrupt or malformed. The clone is then unchanged.
     """
     _copy_lfs_files(source, clone.lfs_store)
     _copy_object_files(source, quarantine)
-    (quarantine / "objects/info/alternates").write_bytes(bytes(clone.git_dir / "objects") + b"\n")
-    revisions = "".join(f"{line}\n" for line in (*wanted, *(f"^{commit}" for commit in known)))
     try:
-        name = clone.git.text(
-            *("-c", "pack.packSizeLimit=0", "pack-objects", "--quiet", "--revs", "--local", "--non-empty"),
-            str(quarantine / "new"),
-            stdin=revisions.encode(),
-            env={"GIT_OBJECT_DIRECTORY": str(quarantine / "objects")},
-        )
-        if name:  # this computes every id again, and checks that nothing is missing
-            strict = "--strict=" + ",".join(f"{flaw}=ignore" for flaw in _TOLERATED_FLAWS)
-            clone.git.run("index-pack", "--stdin", strict, stdin=quarantine / f"new-{name}.pack")
+        yield _Incoming(clone, quarantine)
     except GitError as error:
         remove_tree(quarantine)
-        if DISK_FULL.search(str(error)):
+        if isinstance(error, InvalidObjects) or DISK_FULL.search(str(error)):
             raise
         raise InvalidObjects(error) from None
-    for file in quarantine.glob("new-*"):
-        file.unlink()
 
 
 def _copy_object_files(source: Path, quarantine: Path) -> None:

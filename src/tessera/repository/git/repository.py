@@ -69,7 +69,7 @@ class Repository:
         try:
             self.clone = clone = Clone(checkout, runtime, say, hides_credentials=self._forge is not None)
             self.branches = Branches(checkout, clone)
-            self.worktrees = Worktrees(clone, self.branches, say, self.signs)
+            self.worktrees = Worktrees(clone, self.branches, say, self.signs, self.landing.max_file_mb)
             worktrees.adopt_legacy_worktrees(checkout, clone, self.worktrees)
         except (GitError, OSError) as error:
             problem = f"cannot create the private clone in which agents work: {error}"

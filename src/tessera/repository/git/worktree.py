@@ -28,6 +28,7 @@ from tessera.repository.git.agent_repository import AgentRepository
 from tessera.repository.git.checkout import HEADS
 from tessera.repository.git.clone import Clone, content_of, read_record
 from tessera.repository.git.command import Git, GitError, joined
+from tessera.repository.git.large_files import SizeLimit, Sizes
 from tessera.repository.git.mirror import Mirror
 
 SIGNING_SECONDS: Final = 60.0  # a signer may be waiting for a passphrase
@@ -73,6 +74,7 @@ class Worktree:
         mirror: A copy of `path`, kept outside the sandbox. Tessera runs git there whenever the agent's
             processes are running, because they could tamper with `path`.
         private: The directory that contains `agent` and `mirror`.
+        size_limit: Keeps oversize files out of the clone.
     """
 
     def __init__(self, clone: Clone, name: str) -> None:
@@ -90,6 +92,7 @@ class Worktree:
         self.git_dir = clone.git_dir / "worktrees" / name
         self.private = self.area / "private" / name
         self.agent = AgentRepository(clone, self.private / "git", self.git_dir)
+        self.size_limit = SizeLimit(self.git_dir)
         self._guard = self.git_dir / "tessera-guard" / "git"
         env = clone.worktree_environment() | {"GIT_EXEC_PATH": str(self._guard.parent)}
         ignored = f"core.excludesFile={self.agent.ignore_file}"
@@ -250,23 +253,28 @@ class Worktree:
         files = b"".join(os.fsencode(name) + fingerprint(self.path, name) for name in names)
         return hashlib.sha256(files).hexdigest() if names else ""
 
-    def stage(self, *, new_files: bool = True) -> None:
-        """Stage the agent's changes.
+    def stage(self, *, new_files: bool = True) -> Sizes:
+        """Stage the agent's changes, and return the files that are left out because of their size.
 
         Changes made by the `setup` command in `swarm.toml` are skipped. So are files that only look modified
         because of line-ending rules.
         """
         self._mark_generated()
-        listing = self.git.fields("ls-files", "-v", "--cached", "--modified", "-z")
-        unusual = [(entry[0], entry[2:]) for entry in listing if entry[0] != "H"]  # "H": an ordinary entry
+        others = ("--others", "--exclude-standard") if new_files else ()
+        listing = self.git.fields("ls-files", "-v", "--cached", "--modified", *others, "-z")
+        # The tag "H" marks an ordinary entry, and "?" a new file.
+        unusual = [(entry[0], entry[2:]) for entry in listing if entry[0] not in "H?"]
         self._reveal_hidden_files(unusual)
         untouched = self._untouched() if unusual else []
-        pathspecs = [".", *(f":(exclude,literal){name}" for name in untouched)]
+        added = {entry[2:] for entry in listing if entry[0] != "H"}.difference(untouched)
+        large = self.size_limit.exceeded_by_files(self.git, added.union(self.size_limit.staged()))
+        pathspecs = [".", *(f":(exclude,literal){name}" for name in (*untouched, *added.intersection(large)))]
         self.git.run(
             *("-c", "core.sparseCheckout=false", "add", "--all" if new_files else "--update"),
             *("--pathspec-from-file=-", "--pathspec-file-nul"),
             stdin=joined(pathspecs),
         )
+        return self.size_limit.committed() | large
 
     def _reveal_hidden_files(self, entries: list[tuple[str, str]]) -> None:
         """Clear the assume-unchanged and skip-worktree flags, which make git overlook changes.

@@ -25,7 +25,7 @@ from msgspec import Struct
 
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked, try_lock
-from tessera.repository.git import markerless_conflicts, ref_files, submodules
+from tessera.repository.git import large_files, markerless_conflicts, ref_files, submodules
 from tessera.repository.git.branches import Branches
 from tessera.repository.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
 from tessera.repository.git.clone import Clone
@@ -54,11 +54,14 @@ class TaskBranch(Struct, frozen=True):
 class Worktrees:
     """Creates, finds and removes the git worktrees in which agents and checks run."""
 
-    def __init__(self, clone: Clone, branches: Branches, say: Callable[[str], object], sign: bool) -> None:
+    def __init__(
+        self, clone: Clone, branches: Branches, say: Callable[[str], object], sign: bool, max_file_mb: float
+    ) -> None:
         self._clone = clone
         self._branches = branches
         self._say = say
         self._sign = sign
+        self._max_file_mb = max_file_mb
 
     def find(self, name: str) -> Worktree | None:
         """Return the worktree with this name, or None if it does not exist or is incomplete."""
@@ -124,6 +127,7 @@ class Worktrees:
             worktree.refresh_agent()
             worktree.git.run("checkout", "--quiet", "--force", "--no-track", "-b", branch, base, "--")
         (worktree.git_dir / BRANCH_FILE).write_text(branch)
+        worktree.size_limit.start(self._max_file_mb)
         return worktree, TaskBranch(str(worktree.path), branch, base)
 
     def add(
@@ -186,7 +190,7 @@ class Worktrees:
             os.close(lock)
 
     def save(self, worktree: Worktree, message: str) -> None:
-        """Commit everything in a worktree, and copy its branch to the user's repository.
+        """Commit a worktree's files, except oversize ones, and copy its branch to the user's repository.
 
         A new branch is created for commits that are on no branch, so that they outlive the worktree.
         """
@@ -197,7 +201,9 @@ class Worktrees:
             worktree.recover_head()
             if markerless_conflicts.undecided(worktree):
                 message += markerless_conflicts.UNDECIDED_NOTE
-            worktree.stage()
+            if large := worktree.stage():
+                names = large_files.described(large)
+                self._say(f"warning: the work in {worktree.name} is saved without {names}: see `max_file_mb`")
             worktree.commit(message, sign=self._sign)
         worktree.repair_link()
         head = worktree.head()

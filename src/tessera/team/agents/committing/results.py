@@ -46,11 +46,12 @@ from tessera.landing.lifecycle.work import (
 from tessera.plans.identity import source_in
 from tessera.repository import blockers, transcript
 from tessera.repository.blockers import Blocked
-from tessera.repository.git import branches, markerless_conflicts, submodules
+from tessera.repository.git import branches, large_files, markerless_conflicts, submodules
 from tessera.repository.git.checkout import HEADS, TASK_BRANCHES
 from tessera.repository.git.checkout_files import changes_between
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.command import GitError
+from tessera.repository.git.large_files import MEGABYTE, Sizes
 from tessera.repository.git.provenance import automatic_merge_message
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
@@ -63,7 +64,6 @@ WARNINGS_MAX: Final = 4
 WARNING_BYTES_MAX: Final = 1_000
 # Room in the checkpoint for the fields that finishing adds.
 CHECKPOINT_RESERVE_BYTES: Final = 1_000 + WARNINGS_MAX * WARNING_BYTES_MAX
-MEGABYTE: Final = 1_000_000
 FILES_SHOWN_MAX: Final = 20
 SUBJECTS_TRIED_MAX: Final = 10
 # Tessera and CI act on these, so an agent's commit must not supply them.
@@ -117,15 +117,15 @@ def finish(
             worktree.git.run("reset", "--quiet", "--hard", task_branch.base)
             worktree.git.run("clean", "--quiet", "-ffd")
         else:
-            _stage_work(repository, worktree, task_branch)
+            left_out = _stage_work(repository, worktree, task_branch)
             ignored = ignored_files.IgnoredFiles(worktree, task_branch.base)
-            if not saved.request and (request := ignored.request()):
+            if not (saved.request or left_out) and (request := ignored.request()):
                 saved.request = fitted(request, bytes_per_text // 2)
                 saved.claimed = fitted(answer, bytes_per_text // 2)
                 saved.answer = None
                 say(f"sent back to its agent: {title}: git ignores files that look like source")
                 return
-            message = _commit_work(repository, worktree, saved, context, message, run, warn)
+            message = _commit_work(repository, worktree, saved, context, message, left_out, run, warn)
         commit = worktree.head()
         is_settled = saved.includes or commit == task_branch.base
         if not is_settled and repository.checkout.git.is_ancestor(commit, HEADS + repository.branch):
@@ -265,17 +265,22 @@ def _share(
             )
 
 
-def _stage_work(repository: Repository, worktree: Worktree, task_branch: TaskBranch) -> None:
-    """Stage the agent's changes. Raise `Failed` if it has left conflicts or a rebase unfinished."""
+def _stage_work(repository: Repository, worktree: Worktree, task_branch: TaskBranch) -> Sizes:
+    """Stage the agent's changes, and return the files that are too large for that.
+
+    Raise `Failed` if the agent has left conflicts or a rebase unfinished.
+    """
+    worktree.size_limit.change(repository.landing.max_file_mb)
     _require_finished(repository, worktree, task_branch)
     if undecided := markerless_conflicts.undecided(worktree):
         raise Failed(
             f"conflicts without markers are left undecided in {_listed(undecided)}. The agent must edit,"
             " replace or delete each file, or run `touch` or `git add` on it to keep it as it is"
         )
-    worktree.stage()
+    left_out = worktree.stage()
     if marked := worktree.files_with_conflict_markers(task_branch.base):
         raise Failed(f"conflict markers are left in {_listed(marked)}")
+    return left_out
 
 
 def _commit_work(
@@ -284,10 +289,11 @@ def _commit_work(
     saved: Checkpoint,
     context: Context,
     message: str,
+    left_out: Sizes,
     run: RunCommand,
     warn: Callable[[str], object],
 ) -> str:
-    """Commit what `_stage_work` has staged, and run the commit checks.
+    """Commit what `_stage_work` has staged, and run the commit checks. `left_out` is its result.
 
     Returns:
         The final commit message: `message`, with any edits by git hooks.
@@ -316,6 +322,8 @@ def _commit_work(
     subjects += subjects_in(saved.answer or "")[-1:]
     message = without_ci_markers(with_trailers(message, _users_trailers(repository, message, earlier)))
     has_committed = worktree.commit(message, sign=repository.signs, is_staged=bool(files))
+    if large := left_out | worktree.size_limit.committed():  # side work may have added some
+        raise _too_large(large, repository.landing.max_file_mb)
     if worktree.head() == task_branch.base:
         return message
     is_squashed = _squash_unchecked_commits(repository, worktree, saved, hooks.runs("pre-commit"))
@@ -436,24 +444,29 @@ def _reject_copied_files(worktree: Worktree, revisions: list[str]) -> None:
 def _reject_large_files(worktree: Worktree, revisions: list[str], base: str, limit_mb: float) -> None:
     """Raise `Rejected` if a commit in `revisions` has a file larger than `limit_mb`.
 
+    Staging keeps new ones out, so this finds those that the clone already had, for example on another branch.
     Files that were already over the limit in `base` are allowed.
     """
     git = worktree.git
     limit = limit_mb * MEGABYTE
     objects = git.run("rev-list", "--objects", *revisions, "--")
     lines = git.text("cat-file", "--batch-check=%(objecttype) %(objectsize) %(rest)", stdin=objects)
-    large = [
-        f"{name} ({int(size) / MEGABYTE:.1f} MB)"
+    large = {
+        name: int(size)
         for kind, size, name in (line.split(" ", 2) for line in lines.split("\n") if line)
         if kind == "blob"
         and int(size) > limit
         and int(git.text("cat-file", "-s", f"{base}:{name}", exit_codes=(0, 128)) or 0) <= limit
-    ]
+    }
     if large:
-        raise Rejected(
-            f"the change adds files over the limit of {limit_mb:g} MB: {_listed(large)}."
-            " Remove them, or ask a person to raise `max_file_mb` under [landing]"
-        )
+        raise _too_large(large, limit_mb)
+
+
+def _too_large(files: Sizes, limit_mb: float) -> Rejected:
+    return Rejected(
+        f"the change adds files over the limit of {limit_mb:g} MB: {large_files.described(files)}."
+        " Finish it without them, or ask a person to raise `max_file_mb` under [landing]"
+    )
 
 
 def _listed(names: Iterable[str]) -> str:
