@@ -10,12 +10,14 @@ import pytest
 
 from tessera.core.errors import InvalidState
 from tessera.core.runtime import real_runtime
+from tessera.repository import blockers
 from tessera.repository.blockers import Blocked
 from tessera.repository.git import checkout_undo
 from tessera.repository.git.checkout_copies import Copies
 from tessera.repository.git.checkout_files import CheckoutFiles
 from tests.repository.checkout_updates import Killed, Update, killed_at, shell
 from tests.support.team import git_crypt
+from tests.support.team.landings import LANDINGS, finish, land, outcome, problem
 
 pytestmark = pytest.mark.costly
 
@@ -101,6 +103,24 @@ def test_only_an_id_that_git_did_not_insert_counts_as_content(project):
     commit(project, {"own": own, "foreign": b"$Id: x.c,v 1.4 $\n"}, "own ident\nforeign ident")
 
     assert "see in foreign, such" in Update(project, "echo more | tee -a own foreign").obstacle()
+
+
+def test_a_landing_asks_before_it_drops_stripped_content(project):
+    commit(project, {"file": NOTEBOOK}, "file filter=strip")
+    finish(project, {"a": {"file": "new code"}, "b": {"other": "text"}})
+
+    for answer in ("No, wait.", "replace"):
+        land(project)
+        assert "Answer `replace`" in problem(project, "a")
+        assert outcome(project, "b")["landed"]
+        assert (project.path / "file").read_bytes() == NOTEBOOK
+        (question,) = blockers.open_questions(project.store, LANDINGS)
+        project.store.answer(question.question_id, answer)
+    land(project)
+
+    assert (project.path / "file").read_text() == "new code\n"
+    (copy,) = project.path.glob(".git/tessera/applied/*/before/file")
+    assert copy.read_bytes() == NOTEBOOK
 
 
 def test_an_interrupted_update_gives_the_original_bytes_back(project):

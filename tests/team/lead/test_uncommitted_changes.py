@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from tests.support.team.started_team import users_files
+from tests.support.team.started_team import question_id, users_files
 from tests.support.waiting import until
 
 LINES = "one\n\n\n\ntwo\n\n\n\nthree"
@@ -71,6 +71,24 @@ def test_the_agent_finishes_a_stub_and_one_command_undoes_that(lead, project):
     assert "In your files, uncommitted" in project.run("show", report.split()[0])
     undo(report)
     assert checkout_of(project) == before
+
+
+@pytest.mark.costly
+def test_stripped_content_is_replaced_only_with_consent_and_comes_back(team, lead, project):
+    project.git("config", "filter.strip.clean", "sed /^output/d")
+    project.commit(".gitattributes", "notebook filter=strip")
+    project.commit("notebook", "code\noutput: 42")
+    team.shorten_waits(0.2)
+    task = lead.change("sh echo more >> notebook", uncommitted=True)
+
+    status = lead.until(task, "what git does not see in notebook")
+    assert text_of(project, "notebook") == "code\noutput: 42"
+    project.run("answer", question_id(status), "replace")
+    report = lead.result(task)
+
+    assert text_of(project, "notebook") == "code\nmore"
+    undo(report)
+    assert text_of(project, "notebook") == "code\noutput: 42"
 
 
 @pytest.mark.costly

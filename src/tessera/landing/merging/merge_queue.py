@@ -74,6 +74,7 @@ class _Batch:
     tips: dict[Candidate, str]  # the commit after each branch was added
     started: float
     removed: frozenset[str] = frozenset()  # see `Candidate.removed_files`
+    agreed: frozenset[str] = frozenset()  # see `team_tasks.replaceable_files`
     result: CheckResult | None = None  # of its check, once that has passed
 
     @property
@@ -294,9 +295,14 @@ class MergeQueue:
                         continue
                     added = self._ticks.add(tip, added, candidate)
                     removed = batch.removed.union(candidate.removed_files(self._repository, tip, added))
+                    git = self._repository.clone.git
+                    agreed = batch.agreed.union(
+                        team_tasks.replaceable_files(candidate.context, git, tip, added)
+                    )
                     if not awaits_person:  # do not ask a reviewer to move files for work they may reject
-                        self._destination.require_clear(base.commit, added, removed)
+                        self._destination.require_clear(base.commit, added, removed, agreed)
                     batch.removed = removed
+                    batch.agreed = agreed
                     batch.tips[candidate] = tip = added
                     if is_alone:
                         break
@@ -468,7 +474,7 @@ class MergeQueue:
         """Move the target branch to the batch's tip. Return False if it has changed meanwhile."""
         contexts = [candidate.context for candidate in batch.tips]
         try:
-            has_moved = self._destination.advance(batch.base, batch.tip, batch.removed)
+            has_moved = self._destination.advance(batch.base, batch.tip, batch.removed, batch.agreed)
         except (Blocked, Failed) as error:
             is_unknown = isinstance(error, Blocked) and error.kind is Kind.REMOTE  # the push may have arrived
             if not is_unknown:
