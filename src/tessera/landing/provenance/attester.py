@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from tessera.changes.calls import call_in
 from tessera.changes.git_history.presence import SOURCE_TRAILER
 from tessera.changes.names import Cause
 from tessera.changes.problems import Kind
@@ -185,7 +186,8 @@ def _statement_for(
     if candidate.is_unchanged and method == "found":
         return None
     # The statement does not vouch for the commits of a merged base.
-    others_work = merged_bases.find(repository, candidate, base) if base and method == "merge-queue" else []
+    target = repository.toward(call_in(candidate.task.brief).change)
+    others_work = merged_bases.find(target, candidate, base) if base and method == "merge-queue" else []
     span = ("--topo-order", commit, "--not", base, *others_work) if base else ("--max-count=1", commit)
     (_, tree), *others = map(str.split, git.text("log", "--format=%H %T", *span, "--").splitlines())
     task, source = _earlier_round(git, candidate, landed) if landed.left_out else (candidate.task, work)
