@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 
 import pytest
 
@@ -18,7 +19,7 @@ pytestmark = pytest.mark.costly
 
 COMMIT = "git add --all; git commit --no-verify -qm"
 MERGE = f"git merge main || echo resolved > shared; {COMMIT} Merge"
-TEST = "def test_one():\n    assert 1\n"
+TEST = "import unittest\n\n\nclass Case(unittest.TestCase):\n    def test_one(self):\n        assert 1\n"
 
 
 @pytest.fixture(autouse=True)
@@ -28,6 +29,7 @@ def diverged(project: Project) -> None:
     project.commit("test_old.py", TEST)
     project.git("branch", "feature")
     project.git("rm", "--quiet", "test_old.py")
+    project.git("commit", "--quiet", "--message=Remove a test", "--", "test_old.py")
     project.commit("shared", "of main")
     project.commit("others", "a colleague's work")
     project.git("switch", "--quiet", "feature")
@@ -126,10 +128,39 @@ def test_later_work_reverts_and_resets_treat_it_as_one_change(project: Project, 
     assert project.git("diff", "--name-only", landed, "feature") == "later"
     assert presence_of(project, landed) is Presence.PRESENT
 
-    project.git("reset", "--quiet", "--hard")
+    project.git("reset", "--quiet", "--hard")  # a revert needs a clean index
     project.git("revert", "--no-edit", "--mainline=1", landed)
     assert presence_of(project, landed) is Presence.REVERTED
 
     project.git("reset", "--quiet", "--hard", f"{landed}^")
     project.git("merge", "--quiet", "--no-edit", "--strategy-option=ours", "main")
     assert presence_of(project, landed) is not Presence.PRESENT
+
+
+def test_the_gates_judge_only_the_changes_own_work(project: Project, workers: Workers) -> None:
+    """The base has removed a test. The agent removes another in its merge, and restores it when asked."""
+    project.commit("test_own.py", TEST.replace("one", "two"))
+    project.commit("test_stays.py", TEST.replace("one", "three"))
+    workers.task("a", f"{MERGE}; rm test_own.py", "git checkout feature -- test_own.py")
+
+    log = workers.drain(strategy="squash", gates=True, check=f"{sys.executable} -B -m unittest discover")
+
+    complaint = workers.prompts("a")[1].partition("The gates held back")[2]
+    assert ("test_own.py" in complaint, "test_old.py" in complaint, "worth reading" in log) == (
+        True,
+        False,
+        False,
+    )
+    assert parents(project)[1:] == [project.git("rev-parse", "main")]
+
+
+def test_a_merge_that_changes_no_file_lands(project: Project, workers: Workers) -> None:
+    """The base also has a file that an agent could not add."""
+    project.git("switch", "--quiet", "main")
+    project.commit("large", "x" * 2_000)
+    project.git("switch", "--quiet", "feature")
+    workers.task("a", "git merge --strategy=ours main")
+
+    workers.drain(strategy="squash", gates=True, max_file_mb=0.001)
+
+    assert parents(project)[1:] == [project.git("rev-parse", "main")]

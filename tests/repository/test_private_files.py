@@ -48,6 +48,9 @@ def test_git_crypt_files_follow_the_key(project: Project) -> None:
     assert run(repository, worktree, command, ".git/git-crypt").split() == ["1", "1", "0"]
     assert run(repository, worktree, command).split() == ["0", "0", "1"]
 
+    Workspaces.open(repository, config.Workspace(), config.Sandbox(enabled=False), print).prepare(worktree)
+    assert "swordfish" in (worktree.path / "old's.secret").read_text()
+
 
 def test_without_the_key_work_lands_and_nothing_is_committed_unencrypted(
     project: Project, workers: Workers, tmp_path: Path

@@ -21,6 +21,8 @@ BRANCH_PREFIX: Final = "tessera-pr/"
 UNCOMMITTED: Final = " (uncommitted)"  # after a branch's name, for the files on that branch as a target
 # A key in the output of an agent's task: no deleted file was merely untracked.
 REMOVES_FILES: Final = "removes_files"
+# In an agent's output: it has merged the target's base, which is a change even if no file differs.
+MERGES_BASE: Final = "merges_base"
 WARNINGS: Final = "warnings"  # in the output of an agent's task: a list of texts for the user
 NOT_INSTALLED: Final = (
     "Tessera installs nothing in the user's checkout, so run the project's install command."

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from tessera.changes import acceptance
 from tessera.changes.calls import call_in
-from tessera.changes.stored import Accepted, Refused
+from tessera.changes.stored import MERGES_BASE, Accepted, Refused
 from tessera.core.text.safe_text import shortened
 from tessera.landing.lifecycle import resolution, team_tasks
 from tessera.landing.lifecycle.outcomes import NeedsApproval
@@ -30,6 +30,8 @@ def is_empty(output: Any) -> bool:
 
     An output without a commit or an `outcome` is from a release that accepted all such tasks.
     """
+    if isinstance(output, dict) and output.get(MERGES_BASE):
+        return False
     match output:
         case {"answer": _, "branch": None, "outcome": _} | {"commit": _, "base": _, "files": []}:
             return True

@@ -3,7 +3,8 @@
 The *gates* (`landing.gates`) find weakened tests, secrets and the like. A `Candidate` is the branch, `tip` is
 the target branch's commit, and `merged` is the result of merging the two. Each time that work goes back to an
 agent, it gets a new *round* with its own *landing* (merge task), so approvals and verdicts are looked up in
-the landings of all rounds.
+the landings of all rounds. If the agent has merged the target's base, the gates start from `own_start`
+instead of `tip`, so that they do not judge others' commits.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outc
 from tessera.landing.lifecycle.work import returned_in, stored_output, work_in
 from tessera.landing.merging.branch_check import BranchCheck, flagged_if_silent
 from tessera.landing.merging.candidate import Candidate
+from tessera.landing.merging.merged_bases import own_start
 from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX
 from tessera.queue.models import Question, TaskView
 from tessera.repository import transcript
@@ -56,6 +58,7 @@ def hold_at_gates(
     answered = _gate_answers(candidate.context.handover.questions, candidate.context.lease.task_id)
     if answered and answered[-1].answer != ALLOW:
         return Refused(candidate.work.branch, "a person has refused it")
+    tip = own_start(repository, candidate, tip)
     gates = inspection_of(repository, candidate)
     gate_findings = gates.findings(tip, merged)
     if Cause.PULL_REQUEST in candidate.causes:  # CI may have failed in tests that the check does not run
@@ -83,6 +86,7 @@ def hold_for_tests(
     """
     if not repository.landing.gates:
         return None
+    tip = own_start(repository, candidate, tip)
     gates = inspection_of(repository, candidate)
     verdict = findings.read_verdict(candidate.context)
     test_findings = gates.disabled_tests(tip, merged, {test.file for test in result.tests})
@@ -109,17 +113,18 @@ def judge(check: BranchCheck, merged: str, result: CheckResult) -> findings.Verd
     (candidate,) = check.group
     repository = check.repository
     gates = inspection_of(repository, candidate)
-    repairs = gates.repairs(check.base, merged)
+    start = own_start(repository, candidate, check.base)
+    repairs = gates.repairs(start, merged)
     edits = [
         (edit.path, edit.old, edit.new, edit in repairs)
-        for edit in gates.edits(check.base, merged)
+        for edit in gates.edits(start, merged)
         if not edit.is_product
     ]
     facts = (gates.tree_id(candidate.work.commit), repository.landing.tests, repository.landing.junit, edits)
     inputs = hashlib.sha256(ascii(facts).encode()).hexdigest()
     if earlier := next((each for each in _verdicts(candidate) if each.inputs == inputs), None):
         return earlier
-    judgement = Experiments(gates, check.base, merged, result, partial(_check_tree, check)).judge()
+    judgement = Experiments(gates, start, merged, result, partial(_check_tree, check)).judge()
     return _verdict(candidate, judgement, inputs) if edits or judgement.lost else findings.Verdict()
 
 
@@ -137,9 +142,11 @@ def fails_in_advance(check: BranchCheck, merged: str) -> bool:
 
 
 def must_be_alone(repository: Repository, candidate: Candidate, tip: str, merged: str) -> bool:
-    """Return True if a branch does more than add to the tests, so that it needs further runs."""
+    """Return True if a branch merges a base, or does more than add to the tests. Both need further runs."""
     if not (repository.landing.gates and repository.landing.tests):
         return False
+    if own_start(repository, candidate, tip) != tip:
+        return True
     gates = inspection_of(repository, candidate)
     edits = (edit for edit in gates.edits(tip, merged) if edit.is_relevant)
     return any(edit.is_setting or not edit.only_adds for edit in edits)

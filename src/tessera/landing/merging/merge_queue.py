@@ -34,7 +34,14 @@ from tessera.core.runtime import Runtime
 from tessera.landing.gates import findings
 from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed, Redundant
-from tessera.landing.merging import branch_check, check_gaps, destinations, gating, rival_attempts
+from tessera.landing.merging import (
+    branch_check,
+    check_gaps,
+    destinations,
+    gating,
+    merged_bases,
+    rival_attempts,
+)
 from tessera.landing.merging.approvals import hold_for_approval, hold_git_programs
 from tessera.landing.merging.branch_check import BranchCheck
 from tessera.landing.merging.candidate import Candidate
@@ -338,7 +345,8 @@ class MergeQueue:
                 return (self._hold(candidate, added.conflicts) if tip == batch.base.commit else None) or added
             self._merged[tip, work.commit] = added
         merged = self._merged[tip, work.commit]
-        if not candidate.task.children and not git.changed_files(tip, merged):
+        changes_nothing = not (candidate.task.children or git.changed_files(tip, merged))
+        if changes_nothing and not merged_bases.find(self._repository, candidate, tip):
             return Redundant()
         if clash := _migration_clash(git, candidate, tip, merged):
             return clash

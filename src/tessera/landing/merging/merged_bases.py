@@ -13,9 +13,10 @@ from typing import Final
 
 from tessera.changes.git_history import reflog
 from tessera.changes.git_history.reader import Reader
+from tessera.landing.lifecycle.work import Work
 from tessera.landing.merging.candidate import Candidate
 from tessera.repository.git.checkout import BRANCH_PREFIXES, HEADS
-from tessera.repository.git.command import joined
+from tessera.repository.git.command import Git, joined
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktrees import REVIEW_WORKTREE
 
@@ -52,21 +53,25 @@ def _branch_name(ref: str) -> str:
     return ref.removeprefix(_REMOTES).partition("/")[2]
 
 
-def find(repository: Repository, candidate: Candidate, tip: str) -> list[str]:
-    """Return the newest commits of the bases that `candidate` has merged, and the target's `tip` lacks."""
+def in_work(repository: Repository, work: Work, tip: str) -> list[str]:
+    """Return the newest commits of the bases that `work` has merged, and the target's `tip` lacks."""
     git = repository.clone.git
-    work = candidate.work
-    ahead = [commit for commit in tips(repository) if not git.is_ancestor(commit, tip)]
+    ahead = _outside_of(git, tips(repository), [tip])
     if not ahead:
         return []
-
-    def outside_of(commits: list[str], histories: list[str]) -> list[str]:
-        return [each for each in commits if not any(git.is_ancestor(each, known) for known in histories)]
-
     shared = git.text("merge-base", "--all", work.commit, *ahead, exit_codes=(0, 1)).split()
-    # What the task started from, or what the user has since dropped from the target, was not merged.
-    merged = outside_of(shared, [tip, *work.bases])
-    return outside_of(merged, candidate.excluded_commits(repository, tip)) if merged else []
+    return _outside_of(git, shared, [tip, *work.bases])  # what the task started from was not merged
+
+
+def find(repository: Repository, candidate: Candidate, tip: str) -> list[str]:
+    """Return the bases' commits that landing `candidate` adds to the history of the target's `tip`."""
+    merged = in_work(repository, candidate.work, tip)
+    dropped = candidate.excluded_commits(repository, tip) if merged else []
+    return _outside_of(repository.clone.git, merged, dropped)
+
+
+def _outside_of(git: Git, commits: list[str], histories: list[str]) -> list[str]:
+    return [each for each in commits if not any(git.is_ancestor(each, known) for known in histories)]
 
 
 def own_start(repository: Repository, candidate: Candidate, tip: str, *, has_markers: bool = False) -> str:

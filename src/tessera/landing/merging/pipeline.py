@@ -48,7 +48,7 @@ from tessera.landing.lifecycle.work import (
     title_of,
     work_in,
 )
-from tessera.landing.merging import destinations, rival_attempts
+from tessera.landing.merging import destinations, merged_bases, rival_attempts
 from tessera.landing.merging.candidate import Candidate, with_reply
 from tessera.landing.merging.destinations import Destination
 from tessera.queue.models import Lease
@@ -395,6 +395,9 @@ def _with_worth_reading(landed: Landed, repository: Repository, candidate: Candi
         files = manifests.with_changed_dependencies(git, before, after)[:MANIFESTS_MAX]
         names = (visible(os.fsencode(name).decode(errors="replace")) for name in files)
         landed = msgspec.structs.replace(landed, dependency_files=tuple(names))
+        if not landed.head:  # a pull request's span already starts at its base
+            target = repository.toward(call_in(candidate.task.brief).change)
+            before = merged_bases.own_start(target, candidate, before)
         verdict = findings.read_verdict(candidate.context)
         if not verdict.lost and not any(map(check_definition.may_check, git.changed_files(before, after))):
             return landed

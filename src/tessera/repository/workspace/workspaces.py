@@ -20,7 +20,7 @@ from tessera.core.system.disk_writes import write_atomically
 from tessera.core.text.safe_text import last_lines
 from tessera.repository import config, transcript
 from tessera.repository.config import Workspace
-from tessera.repository.git import submodules
+from tessera.repository.git import git_crypt, submodules
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import CHECK_WORKTREE, Worktree
@@ -248,6 +248,8 @@ class Workspaces:
     def _configure(self, worktree: Worktree) -> None:
         """Bring a worktree's git settings, secrets and allowed hosts up to date."""
         worktree.configure(is_sandboxed=self.sandbox is not None)
+        if self.sandbox is None:  # an earlier sandbox may have left the files encrypted
+            git_crypt.set_locked(worktree, False)
         self._learn_secrets(worktree)
         if self.sandbox is not None:  # a live session's program outlasts the user's answers
             entries = allowed_hosts.for_settings(self.sandbox.settings, self.repository.clone.state)

@@ -18,7 +18,7 @@ import msgspec
 
 from tessera.changes.calls import call_in
 from tessera.changes.problems import Kind
-from tessera.changes.stored import REMOVES_FILES, WARNINGS
+from tessera.changes.stored import MERGES_BASE, REMOVES_FILES, WARNINGS
 from tessera.core.limits import CHECKPOINT_BYTES_MAX
 from tessera.core.text.safe_text import visible
 from tessera.landing.gates.inspection import Inspection
@@ -43,6 +43,7 @@ from tessera.landing.lifecycle.work import (
     stored_output,
     work_in,
 )
+from tessera.landing.merging import merged_bases
 from tessera.plans.identity import source_in
 from tessera.repository import blockers, transcript
 from tessera.repository.blockers import Blocked
@@ -189,6 +190,8 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
         includes,
         finished.message,
     )
+    target = repository.toward(call_in(lease.brief).change)
+    merges_base = lands and merged_bases.in_work(target, work, task_branch.base)
     if lands:
         _enqueue_landing(context)
     return (
@@ -197,6 +200,7 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
         )
         | ({"justification": saved.justification} if saved.justification else {})
         | ({REMOVES_FILES: True} if saved.removes_files else {})
+        | ({MERGES_BASE: True} if merges_base else {})
         | warnings
     )
 
@@ -328,6 +332,7 @@ def _commit_work(
         return message
     is_squashed = _squash_unchecked_commits(repository, worktree, saved, hooks.runs("pre-commit"))
     own_commits = ["--ignore-missing", "HEAD", "--not", task_branch.base, *saved.other_bases]
+    own_commits += merged_bases.tips(repository)
     _reject_copied_files(worktree, own_commits)
     _reject_large_files(worktree, own_commits, task_branch.base, repository.landing.max_file_mb)
     final = hooks.run(message, subjects)
