@@ -111,7 +111,7 @@ def test_the_setting_gives_each_change_a_branch(team, project):
     assert (project.path / "e").exists()
 
 
-def test_a_red_base_costs_no_further_check_and_each_branch_lands_in_its_turn(team, project, tmp_path):
+def test_branches_from_a_red_base_land_in_turns(team, project, tmp_path):
     project.commit("test_files.py", TESTS)
     project.commit("old", "text")
     check = RecordedCheck(tmp_path, UNITTEST)
@@ -123,9 +123,11 @@ def test_a_red_base_costs_no_further_check_and_each_branch_lands_in_its_turn(tea
     tasks = [lead.change(f"write {name} text", title=f"Add {name}", branch=name) for name in ("one", "two")]
 
     assert [branch_in(lead.result(each)) for each in tasks] == ["one", "two"]
-    assert check.runs == 1 + 1 + 2  # the verification, the base and each change
     checked = re.findall(r"checking: (?:Add )?(\w+).*: running the check", team.records.log.read_text())
-    assert checked in (["one", "one", "two"], ["two", "two", "one"])  # the base is checked under that name
+    # The base is checked under a branch's name, and again if the second change was submitted after that.
+    first, second = dict.fromkeys(checked)
+    assert checked in ([first, first, second], [first, first, second, second])
+    assert check.runs == 1 + len(checked)  # and the verification
 
 
 def test_an_unlanded_change_moves_to_another_branch(team, project):

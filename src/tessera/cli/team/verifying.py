@@ -52,7 +52,8 @@ def run(
     settings = agreed_settings.approved(records).settings
     last = current_verification(records, settings)
     earlier = last
-    if again or (_is_needed(settings, checkout) and (last is None or _is_outdated(last, checkout))):
+    is_outdated = last is None or _may_be_fixed(last, checkout, accepts=accepts)
+    if again or (is_outdated and _is_needed(settings, checkout)):
         last = _verify(records, checkout, settings, runtime, waits=again or accepts, is_attended=asks)
     elif last and not last.is_clean:
         _show(last.describe())
@@ -79,10 +80,13 @@ def show(records: Records) -> None:
         _show(last.describe())
 
 
-def _is_outdated(last: Verification, checkout: Checkout) -> bool:
-    """Return True if the failure that `last` has found may have been fixed since."""
-    has_moved = checkout.git.resolve(HEADS + last.target) != last.commit
-    return bool(last.failing or last.obstacle) and (has_moved or last.was_shown)
+def _may_be_fixed(last: Verification, checkout: Checkout, *, accepts: bool) -> bool:
+    """Return True if `last` has found a failure that may have been fixed since, also outside git."""
+    if not (last.failing or last.obstacle):
+        return False
+    if checkout.git.resolve(HEADS + last.target) != last.commit:
+        return True
+    return last.was_shown and not accepts  # an agreement is about the failures that the user has seen
 
 
 def _note_shown(records: Records, last: Verification, earlier: Verification | None) -> Verification:
