@@ -22,7 +22,7 @@ from tessera.landing.gates.experiments import Experiments
 from tessera.landing.gates.findings import Finding, describe
 from tessera.landing.gates.inspection import Inspection
 from tessera.repository.checks.observation import Observation
-from tessera.repository.checks.results import CheckResult, PartResult
+from tessera.repository.checks.results import CheckResult
 from tessera.repository.config import Part
 from tessera.repository.git.command import Git
 
@@ -67,7 +67,7 @@ class History:
             done = subprocess.run(
                 ["sh", "-c", self._check], cwd=root, env=env, capture_output=True, check=False
             )
-            return CheckResult((PartResult(part, done.returncode, "", observation.tests()),))
+            return CheckResult((observation.result(done.returncode, "", 0),))
 
 
 def main() -> None:

@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from tests.landing.gate_questions import answer
+from tests.landing.gate_questions import MATCHES, answer
 from tests.support.team.landings import files, finish, land, outcome
 
 pytestmark = pytest.mark.costly
@@ -58,6 +58,15 @@ def test_the_question_says_if_a_runner_ignores_the_excuse(project):
     assert "a" in files(project)
 
 
+def test_a_failure_that_a_known_one_hides_on_the_target_is_known_too(project):
+    project.commit("test_a.py", "def test_good(): pass\ndef test_bad(): assert 0\ndef test_worse(): assert 0")
+    finish(project, {"a": {"a": "text"}})
+
+    land(project, check=f"{PYTEST} -x")
+
+    assert "while it fails 2 tests" in answer(project, "land:a", "allow")
+
+
 def test_a_failure_is_not_flaky_because_a_test_of_the_same_name_passes(project):
     first = '<testsuite name="a"><testcase name="same"><failure/></testcase></testsuite>'
     second = '<testsuite name="b"><testcase name="same"/></testsuite>'
@@ -67,3 +76,15 @@ def test_a_failure_is_not_flaky_because_a_test_of_the_same_name_passes(project):
     land(project, check="cp report report.xml", junit=("*.xml",))
 
     assert "in 1 test: same" in outcome(project, "a")["why"]
+
+
+def test_an_unreadable_report_of_the_old_tests_hides_no_weakened_test(project):
+    check = f"if {MATCHES}; then cp report a.xml; else echo '<testsuite' > a.xml; fi"
+    project.commit("report", '<testsuite><testcase name="value"/></testsuite>')
+    project.commit("value", "1")
+    project.commit("value.expected", "1")
+    finish(project, {"a": {"value": "2", "value.expected": "1\n2"}})
+
+    land(project, check=check, junit=("*.xml",), gates=True)
+
+    assert "value.expected" in outcome(project, "a")["why"]

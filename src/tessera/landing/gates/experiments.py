@@ -116,6 +116,7 @@ class Experiments:
             _failing_parts(self._result, self._result)
         )
         explained = {each.part for each in old_tests.parts if each.named(Status.FAILED)}
+        explained -= {each.part for each in old_tests.parts if each.unreadable}
         return [part for part in failed - explained if not self._repairs_build(part)]
 
     def _repairs_build(self, part: Part) -> bool:
@@ -304,8 +305,8 @@ def _failed(result: CheckResult) -> list[Test]:
 
 
 def _failing_parts(result: CheckResult, merged: CheckResult) -> list[Part]:
-    """Return the commands that have not exited with 0, which are all of them if setup has failed."""
-    passed = {each.part for each in result.parts if each.code == 0}
+    """Return the commands that fail or leave an unreadable report. All of them do if setup has failed."""
+    passed = {each.part for each in result.parts if each.code == 0 and not each.unreadable}
     return [each.part for each in merged.parts if each.part not in passed]
 
 

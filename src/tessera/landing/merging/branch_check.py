@@ -45,6 +45,7 @@ from tessera.worker import Context, Failed, Release
 
 RECENT_US: Final = 600 * SECOND_US  # a pass of the target that is older may hide an outage
 COMPARISONS_MAX: Final = 2  # a second one is needed if a copied file changes between two runs
+STOPS_MAX: Final = 5  # steps of the check, each of which may hide the next one's failures
 Reuses = Callable[[CheckResult], bool]
 RETRY: Final = "retry"
 _CHOICES: Final = f"answer `{RETRY}` to check again. Any other answer goes to an agent, with the task."
@@ -108,8 +109,12 @@ class BranchCheck:
         baseline = self._run_target(
             lambda stored: self.is_fresh(stored) or failed.isdisjoint(stored.named(Status.FAILED))
         )
-        if result.stops_early(baseline):
-            result = self._run(commit, reuses=lambda _: False)
+        for _ in range(STOPS_MAX):
+            if result.stops_early(baseline):
+                result = self._run(commit, reuses=lambda _: False)
+            if not (result.failure_beyond(baseline) and baseline.stops_early(baseline)):
+                break
+            baseline = self._run_target(reuses=lambda _: False)  # its first failures may hide others
         return result, baseline
 
     def target_failure(self, failure: CheckFailure | None) -> CheckFailure | None:

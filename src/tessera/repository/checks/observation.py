@@ -106,10 +106,6 @@ class Observation:
             self._part, code, output, redacted, seconds_max, tuple(unreadable), has_ignored_excuses
         )
 
-    def tests(self) -> tuple[Test, ...] | None:
-        """Return the tests that have run, or None if no runner has reported any results."""
-        return self.result(0, "", 0).tests
-
     def _recordings(self) -> list[PurePath]:
         """Return the observers' files, oldest first."""
         directory = PurePath(self._name, _RESULTS)

@@ -314,4 +314,4 @@ def _run_part(root: Path, part: Part, team_config: TeamConfig) -> PartResult:
             code = process.stop(strays.GRACE_SECONDS)
         output.seek(max(0, output.tell() - OUTPUT_BYTES_MAX))
         text = output.read().decode(errors="replace")
-        return PartResult(part, code if has_exited else None, text, observation.tests(), seconds)
+        return observation.result(code if has_exited else None, text, seconds)
