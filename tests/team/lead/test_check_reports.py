@@ -9,7 +9,7 @@ from tests.support.team.started_team import ASKS, question_id
 pytestmark = pytest.mark.costly
 
 
-def test_a_fix_on_a_red_branch_needs_the_baseline_and_one_run(team, project, tmp_path):
+def test_a_fix_on_a_red_branch_needs_one_run_and_one_of_the_target(team, project, tmp_path):
     project.commit("test_files.py", TESTS + "    def test_later(self): self.skipTest('no samples')\n")
     project.commit("old", "text")
     check = RecordedCheck(tmp_path, UNITTEST)
@@ -26,7 +26,7 @@ def test_a_fix_on_a_red_branch_needs_the_baseline_and_one_run(team, project, tmp
     assert f"No protection, because they already failed on main, from 1 test: {OLD}" in result
     assert "Skipped 1 test: test_files.py::Files::test_later" in result
     assert f"Without your change, the check fails in 1 test: {OLD}" in result, "the agent's prompt"
-    assert check.runs == 2
+    assert check.runs == 3  # the verification, the change, and the target again
 
 
 @pytest.mark.parametrize("test", [UNITTEST, "test ! -e new"], ids=["tests", "exit code"])

@@ -138,7 +138,22 @@ def test_a_script_agrees_to_known_failures_and_the_lead_hears_of_them_once(team,
     assert [OLD in each for each in responses] == [True, False]
     assert "has agreed" in responses[0]
     until(lambda: "a" in project.files(), 120)
-    assert check.runs == 2
+    assert check.runs == 3  # the verification, the change, and the target again
+
+
+def test_a_failing_test_that_was_fixed_outside_git_is_not_shown_again(team, project, tmp_path):
+    project.commit("test_files.py", TESTS)
+    settings = {
+        "workspace": {"setup": f"test -e {tmp_path}/fixed || touch old"},
+        "landing": {"check": UNITTEST},
+    }
+    assert OLD in team.set_up(**settings)
+    (tmp_path / "fixed").touch()
+
+    output = project.run("team")
+
+    assert "3 passed" in output
+    assert OLD not in output
 
 
 def test_the_checkout_is_compared_and_the_user_agrees_on_a_terminal(team, project):

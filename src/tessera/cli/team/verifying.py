@@ -86,19 +86,16 @@ def _may_be_fixed(last: Verification, checkout: Checkout, *, accepts: bool) -> b
         return False
     if checkout.git.resolve(HEADS + last.target) != last.commit:
         return True
-    return last.was_shown and not accepts  # an agreement is about the failures that the user has seen
+    if last.obstacle or accepts:  # an obstacle suggests `--verify`, and the user accepts what they have seen
+        return False
+    return last.was_shown
 
 
 def _note_shown(records: Records, last: Verification, earlier: Verification | None) -> Verification:
-    """Store that the user has seen `last`. Their `earlier` answers about the same outcome still hold."""
+    """Store that the user has seen `last`. An `earlier` comparison of the same outcome still holds."""
     shown = replace(last, was_shown=True)
     if earlier and _outcome(earlier) == _outcome(last):
-        shown = replace(
-            shown,
-            comparison=earlier.comparison,
-            only_in_worktree=earlier.only_in_worktree,
-            goes_ahead=earlier.goes_ahead,
-        )
+        shown = replace(shown, comparison=earlier.comparison, only_in_worktree=earlier.only_in_worktree)
     if records.verification() == last:
         records.save(shown)
     return shown
