@@ -68,3 +68,17 @@ def test_a_lead_starts_one_python_process_which_ends_with_the_supervisor(team):
 
     team.end_supervisor()
     until(lambda: not launcher.is_running(), 60)
+
+
+def test_an_agents_worker_stays_while_its_change_is_checked(team, tmp_path):
+    team.shorten_waits()
+    longer_than_idle = f"sleep 3; touch {tmp_path}/checking; until test -e {tmp_path}/go; do sleep 0.05; done"
+    team.set_up(landing={"check": longer_than_idle, "preflight": "skip"})
+    lead = team.lead()
+
+    task_id = lead.change("write a text")
+    until((tmp_path / "checking").exists)
+
+    assert team.workers()
+    (tmp_path / "go").touch()
+    assert "It has landed" in lead.result(task_id)

@@ -22,7 +22,6 @@ from tessera.landing.dependencies import earlier_work, own_change
 from tessera.landing.lifecycle import delivery, team_tasks
 from tessera.landing.lifecycle.outcomes import NeedsApproval, Outcome
 from tessera.landing.lifecycle.work import Work, returned_in, stored_output, work_in
-from tessera.landing.merging import merged_bases
 from tessera.landing.merging.candidate import Candidate, risks_in
 from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX
 from tessera.plans.identity import source_in
@@ -72,7 +71,7 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
     ]
     log_arguments = ("log", "--format=%h %s", "--max-count=5", *foreign_bases, "--not", *already_merged, "--")
     settings = (
-        _changed_settings(repository, candidate, already_merged) if repository.clone.is_sandboxed else ()
+        _changed_settings(repository, already_merged, work.commit) if repository.clone.is_sandboxed else ()
     )
     subject = {
         "branch": work.branch,
@@ -101,9 +100,6 @@ def hold_git_programs(repository: Repository, candidate: Candidate, tip: str, me
     clone = repository.clone
     work = candidate.work
     if not clone.is_sandboxed or not (names := clone.used_by_git(clone.git.changed_files(tip, merged))):
-        return None
-    own_files = clone.git.changed_files(merged_bases.own_start(repository, candidate, tip), merged)
-    if set(names).isdisjoint(own_files):
         return None
     programs = ", ".join(map(ascii, names))
     return ask(
@@ -167,8 +163,8 @@ def _was_refused(candidate: Candidate) -> bool:
     return any("branch" in (question.subject or {}) and question.answer == REFUSE for question in questions)
 
 
-def _changed_settings(repository: Repository, candidate: Candidate, merged: list[str]) -> list[str]:
-    """Return the files that control sandbox access and that `candidate`'s own work would change.
+def _changed_settings(repository: Repository, merged: list[str], commit: str) -> list[str]:
+    """Return the files that control sandbox access and would change if `commit` were merged.
 
     These are any `swarm.toml`, and `.worktreeinclude`, which selects the files to copy into worktrees. If
     either is a symlink in the user's checkout, the file that it points to counts too.
@@ -177,7 +173,6 @@ def _changed_settings(repository: Repository, candidate: Candidate, merged: list
     """
     git = repository.clone.git
     root = repository.root
-    commit = candidate.work.commit
     traces = (policy.trace(root / name) for name in _SANDBOX_SETTINGS)
     settings_paths = {folded(path) for real, links in traces for path in (real, *links)}
 
@@ -186,8 +181,6 @@ def _changed_settings(repository: Repository, candidate: Candidate, merged: list
         return {name for name, path in paths.items() if path in settings_paths or path.name == config.FILE}
 
     changed = changed_since(merged[0])
-    if changed:
-        changed &= changed_since(merged_bases.own_start(repository, candidate, merged[0]))
     if not changed:
         return []
     forks = git.text("merge-base", "--all", commit, *merged, exit_codes=(0, 1)).split()

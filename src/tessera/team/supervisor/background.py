@@ -166,9 +166,12 @@ class BackgroundSupervisor(Supervisor):
         if tasks or self._has_unfinished_work():
             self._unfinished_at_us = now_us
         needed = _read_demand(store, tasks, available, self._repository.checkout, self._runtime.now_us())
+        has_changes = any(needed.busy.intersection(lander.addresses) for lander in self._landers)
         for spec in self._landers if self._is_finishing else [*self._landers, *self._agents]:
             process = next((each for each in self._processes if each.name == spec.name), None)
-            if needed.busy.intersection(spec.addresses):
+            # A change that is being reviewed or checked may come back, and another often follows it.
+            stays = has_changes and process is not None
+            if stays or needed.busy.intersection(spec.addresses):
                 self._busy_at_us[spec.name] = now_us
             if (needed.busy | needed.briefly).intersection(spec.addresses):
                 if spec.name not in self._broken and (process := process or self._add_worker(spec)):
