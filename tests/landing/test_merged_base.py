@@ -137,6 +137,18 @@ def test_later_work_reverts_and_resets_treat_it_as_one_change(project: Project, 
     assert presence_of(project, landed) is not Presence.PRESENT
 
 
+@pytest.mark.parametrize(("remote", "parent_count"), [("origin", 2), ("contributor", 1)])
+def test_a_fork_is_no_base(project: Project, workers: Workers, remote: str, parent_count: int) -> None:
+    commit = project.git("commit-tree", "-p", "feature", "-m", "Remote", "main^{tree}")
+    project.git("update-ref", f"refs/remotes/{remote}/main", commit)
+    workers.task("a", f"git merge --no-ff --no-edit {remote}/main")
+
+    workers.drain(strategy="squash")
+
+    assert "others" in project.files("feature")
+    assert len(parents(project)) == parent_count
+
+
 def test_the_gates_judge_only_the_changes_own_work(project: Project, workers: Workers) -> None:
     """The base has removed a test. The agent removes another in its merge, and restores it when asked."""
     project.commit("test_own.py", TEST.replace("one", "two"))

@@ -28,11 +28,11 @@ _STARTS_CACHED: Final = 64
 def tips(repository: Repository) -> list[str]:
     """Return the latest commits of the target's bases, and copy them to the private clone.
 
-    The bases are the branch from which the target was created, the default branch, and the remotes' versions
-    of those and of the target.
+    The bases are the branch from which the target was created, the default branch, and the project's own
+    remotes' versions of those and of the target.
     """
     checkout = repository.checkout
-    refs = checkout.git.refs(HEADS, _REMOTES)
+    refs = checkout.git.refs(HEADS, *(f"{_REMOTES}{name}/" for name in _own_remotes(repository)))
     refs.pop(HEADS + repository.branch, None)
     names = {ref: _branch_name(ref) for ref in refs if not _branch_name(ref).startswith(BRANCH_PREFIXES)}
     if repository.is_uncommitted or not names:
@@ -44,6 +44,15 @@ def tips(repository: Repository) -> list[str]:
         wanted.update(names[ref] for ref in spellings if ref in names)
     commits = dict.fromkeys(refs[ref] for ref, name in names.items() if name in wanted)
     return list(filter(repository.clone.import_commit, commits))
+
+
+def _own_remotes(repository: Repository) -> set[str]:
+    """Return the remotes that hold the project itself. Any other may be a fork, with unreviewed commits."""
+    remotes = {"origin", "upstream", repository.landing.push}
+    branches = {repository.branch, repository.parent_branch, *_DEFAULT_BRANCHES}
+    settings = dict(repository.clone.user_settings)
+    remotes.update(settings.get(f"branch.{name}.remote") for name in branches)
+    return set(filter(None, remotes))
 
 
 def _branch_name(ref: str) -> str:
