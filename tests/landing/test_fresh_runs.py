@@ -90,6 +90,22 @@ def test_files_that_passed_before_the_change_are_checked_again(project, tmp_path
 
 
 @pytest.mark.costly
+def test_the_users_values_stay_in_the_variables_that_turn_caches_off(project):
+    workspace = Workspace(env={"GRADLE_OPTS": "-Dport=${TESSERA_PORT_0}"})
+    check = 'test "$GRADLE_OPTS" = "-Dport=$TESSERA_PORT_0 -Dorg.gradle.caching=false"'
+
+    assert check_target(project, check, workspace).failure is None
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("variable", ["POETRY_VIRTUALENVS_PATH", "HATCH_DATA_DIR"])
+def test_no_run_gets_an_environment_that_a_tool_keeps_outside_the_project(project, tmp_path, variable):
+    check = f'kept="${{{variable}:-{tmp_path}}}/environment"; test ! -e "$kept" && mkdir -p "$kept"'
+
+    assert [check_target(project, check, Workspace()).failure for _ in range(2)] == [None, None]
+
+
+@pytest.mark.costly
 class TestPreparedTarget:
     @pytest.fixture
     def log(self, project, tmp_path):

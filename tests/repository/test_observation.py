@@ -454,6 +454,7 @@ def test_a_runner_that_ignores_an_excuse_must_do_so_on_the_target_too(sample, co
     ("command", "cause"),
     [
         ("STOP=1 python -m unittest", "in the middle"),
+        ("EXIT=1 python -m pytest test_a.py", "in the middle"),
         ("python -m unittest; for f in RESULTS/*; do : > $f; done", "in the middle"),
         ("python -m unittest; for f in RESULTS/*; do printf '{\"te' >> $f; done", "it is damaged"),
         ("python -m unittest; mv RESULTS away; ln -s away RESULTS", "symbolic link"),
@@ -466,6 +467,7 @@ import os, unittest
 class A(unittest.TestCase):
     def test_a(self): pass
     def test_b(self): "STOP" in os.environ and os._exit(0)
+    def test_c(self): "EXIT" in os.environ and __import__("pytest").exit("enough", returncode=0)
 """
     sample.write({"test_a.py": test, "a.test.js": 'it("a", () => {}); it("b", () => process.exit(0));'})
 

@@ -34,7 +34,7 @@ from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.message_levels import Detail, step
-from tessera.repository.processes.launcher import never
+from tessera.repository.processes.launcher import lease_ports, never
 from tessera.repository.sandbox.blocked_hosts import NONE_BLOCKED
 from tessera.repository.workspace.installations import Reuse
 from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
@@ -178,6 +178,8 @@ class Checker:
 
     def _new_run(self, worktree: Worktree, commit: str, should_stop: Callable[[], bool]) -> _Run:
         caches = ToolCaches(self._repository.clone.git, commit)
+        with suppress(OSError):  # the setup reports it
+            lease_ports(worktree, self._workspaces.settings.ports)  # the user's variables may name them
         environment = self._workspaces.launcher(worktree).environment()
         forget_pip_builds(environment, worktree.path)
         env = caches.variables(

@@ -58,6 +58,7 @@ class ToolCaches:
             run_id: A word that no other run has.
         """
         variables = dict(_TASK_RUNNERS)
+        variables |= _environments_in(scratch)
         variables["GRADLE_OPTS"] = _appended(env, "GRADLE_OPTS", " ", "-Dorg.gradle.caching=false")
         if self.has_go:
             variables |= self._for_go(env, run_id)
@@ -85,7 +86,7 @@ class ToolCaches:
 
     def _has_local_tarballs(self) -> bool:
         """Return True if a dependency is a local archive. The cache supplies it by the lock file's entry."""
-        return bool(self._containing(r'"(file:)?[^":]*\.(tgz|tar|tar\.gz)"', "package.json"))
+        return bool(self._containing(r'"(file:)?[^":* ]*\.(tgz|tar|tar\.gz)"', "package.json"))
 
     def _keeps_uv_builds(self) -> bool:
         """Return True if uv would not rebuild a project for a new `pyproject.toml`, as it does by default."""
@@ -116,6 +117,15 @@ def forget_pip_builds(env: Mapping[str, str], worktree: Path) -> None:
         name = origin.relative_to(cache)
         if url in (untrusted_files.read(cache, name, _ORIGIN_BYTES_MAX) or b""):
             untrusted_files.remove(cache, name.parent)
+
+
+def _environments_in(scratch: Path) -> dict[str, str]:
+    """Return variables for the tools that would keep a virtual environment by the project's path."""
+    return {
+        "POETRY_VIRTUALENVS_PATH": str(scratch / "poetry"),
+        "HATCH_DATA_DIR": str(scratch / "hatch"),
+        "PIPENV_VENV_IN_PROJECT": "1",
+    }
 
 
 def _uv_cache_keys(pyproject: bytes) -> list[Any]:

@@ -27,8 +27,10 @@ def digest_of(settings: TeamConfig | WorkerSpec) -> str:
     landing = settings.landing
     workspace = replace(settings.workspace, timeout_seconds=float(settings.workspace.timeout_seconds))
     relevant = (landing.check, landing.junit, float(landing.timeout_seconds), landing.hooks)
+    sandbox = msgspec.to_builtins(settings.sandbox)
+    del sandbox["mcp_servers"]  # only agents get them
     skips = landing.preflight == "skip"
-    return hashlib.sha256(msgspec.json.encode((workspace, settings.sandbox, relevant, skips))).hexdigest()
+    return hashlib.sha256(msgspec.json.encode((workspace, sandbox, relevant, skips))).hexdigest()
 
 
 def current_verification(records: Records, team_config: TeamConfig) -> Verification | None:

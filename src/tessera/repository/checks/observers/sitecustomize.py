@@ -127,6 +127,7 @@ def observe_pytest(module: Any) -> None:
         def __init__(self) -> None:
             self.results: Results | None = None
             self.statuses: dict[str, str] = {}  # of the running tests
+            self.is_cut_short = False
 
         @around
         def pytest_sessionstart(self, session: Any) -> Iterator[None]:
@@ -137,9 +138,13 @@ def observe_pytest(module: Any) -> None:
                 ignore_maxfail(session.config)
             yield
 
+        def pytest_keyboard_interrupt(self, excinfo: Any) -> None:
+            # `pytest.exit` can skip the remaining tests, and still report success.
+            self.is_cut_short = getattr(excinfo.value, "returncode", None) == 0
+
         @around
         def pytest_sessionfinish(self) -> Iterator[None]:
-            if self.results:
+            if self.results and not self.is_cut_short:
                 self.results.note("finished")
             yield
 
