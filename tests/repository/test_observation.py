@@ -467,7 +467,7 @@ import os, unittest
 class A(unittest.TestCase):
     def test_a(self): pass
     def test_b(self): "STOP" in os.environ and os._exit(0)
-    def test_c(self): "EXIT" in os.environ and __import__("pytest").exit("enough", returncode=0)
+def test_c(): "EXIT" in os.environ and __import__("pytest").exit("enough", returncode=0)
 """
     sample.write({"test_a.py": test, "a.test.js": 'it("a", () => {}); it("b", () => process.exit(0));'})
 

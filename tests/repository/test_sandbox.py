@@ -35,7 +35,7 @@ def table():
         (ROOT / "docs/reference/sandbox.md")
         .read_text()
         .partition("## What is enforced")[2]
-        .partition("\n### Agent logins")[0]
+        .partition("\n### Agent settings")[0]
     )
     lines = [line.strip("|").split("|") for line in section.splitlines() if line.startswith("|")]
     (_, *columns), _, *rows = [[cell.strip() for cell in line] for line in lines]

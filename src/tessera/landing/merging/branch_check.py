@@ -23,13 +23,13 @@ from tessera.changes.names import Cause
 from tessera.changes.problems import Kind, kind_of
 from tessera.core.canonical_json import json_text
 from tessera.core.error_causes import cause_of
-from tessera.core.errors import TesseraError
+from tessera.core.errors import NotFound, TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.timestamps import instant_us
 from tessera.landing.dependencies.earlier_work import missing, starting_point
+from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.outcomes import NeedsChanges
 from tessera.landing.lifecycle.prompt_text import NOT_YOUR_FAILURE
-from tessera.landing.lifecycle.team_tasks import own_questions
 from tessera.landing.lifecycle.work import returned_in, work_in
 from tessera.landing.merging.candidate import Candidate
 from tessera.queue.models import Question
@@ -96,7 +96,7 @@ class BranchCheck:
 
         def is_conclusive(result: CheckResult) -> bool:
             if not self.is_fresh(result):
-                return False
+                return self._has_passed_in_earlier_round(result)
             failure = result.failure_beyond(last_known)
             if failure is None:
                 return True
@@ -116,6 +116,18 @@ class BranchCheck:
                 break
             baseline = self._run_target(reuses=lambda _: False)  # its first failures may hide others
         return result, baseline
+
+    def _has_passed_in_earlier_round(self, result: CheckResult) -> bool:
+        """Return True if a single branch has come back with files that passed in one of its own rounds."""
+        if len(self.group) > 1 or result.failure:
+            return False
+        (candidate,) = self.group
+        first_round = team_tasks.attempts_of(candidate.task)[0]
+        try:
+            first_landing = candidate.context.store.task(team_tasks.landing_id(first_round))
+        except NotFound:  # that round failed before its landing, or retention has removed it
+            return False
+        return result.started_at >= instant_us(first_landing.created_at)
 
     def target_failure(self, failure: CheckFailure | None) -> CheckFailure | None:
         """Return what fails on the target, apart from single tests, given a branch's `failure`."""
@@ -247,7 +259,9 @@ def flaky_warning(commit: str, result: CheckResult) -> str:
 def _answers(context: Context) -> list[Question]:
     """Return the current landing's questions about a failed check that a person has answered."""
     answered = (
-        asked for asked in own_questions(context) if asked.answered_at is not None and not asked.withdrawn_at
+        asked
+        for asked in team_tasks.own_questions(context)
+        if asked.answered_at is not None and not asked.withdrawn_at
     )
     return [asked for asked in answered if kind_of(asked) is Kind.TARGET_FAILS]
 
