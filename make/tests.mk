@@ -8,13 +8,15 @@ PROCESSES ?= 3
 # Options of `make quick`, `make test` and the targets below.
 ONLY :=
 STOP :=
-RUNNER = $(BIN)/python -m make.runner $(if $(ONLY),--only '$(ONLY)') $(if $(filter-out 0,$(STOP)),--stop)
+SHARD ?=
+unexport SHARD
+RUNNER = $(BIN)/python -m make.runner $(if $(ONLY),--only '$(ONLY)') $(if $(filter-out 0,$(STOP)),--stop) $(if $(SHARD),--shard '$(SHARD)')
 
 JOB_TARGETS := $(addprefix test-,$(JOBS))
 
 ##@ More tests
 
-test-all:  ## everything that CI runs: `make test` and the six jobs below
+test-all:  ## `make test` and the six jobs below
 test-agents: user-namespaces  ## mail, wakes and real agent programs
 test-durable:  ## workers, durable tasks, model SDKs and the data of earlier releases
 test-packaging: user-namespaces  ## docs, examples, deployment recipes and wheels

@@ -31,6 +31,7 @@ class Tests:
     backend: str | None = None  # of the conformance suite
     python: str = ".venv/bin/python"
     processes: int = 1
+    shard: str | None = None  # such as "2/3"; by default, all tests
     on_disk: bool = False  # temporary files go to the real disk, even if there is a RAM disk
 
 

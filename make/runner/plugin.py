@@ -1,4 +1,4 @@
-"""A pytest plugin that reports progress to the runner, as lines of JSON in a file."""
+"""A pytest plugin that reports progress to the runner, as lines of JSON in a file, and selects a shard."""
 
 from __future__ import annotations
 
@@ -7,10 +7,22 @@ from pathlib import Path
 
 import pytest
 
+from make.runner import shards
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add an option. Unlike an environment variable, it does not reach a pytest that a test starts."""
+    """Add options. Unlike environment variables, they do not reach a pytest that a test starts."""
     parser.addoption("--events", type=Path, help="append the progress of the run to this file")
+    parser.addoption("--shard", help="run only this shard of the tests, such as 2/3")
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Leave out the tests of other shards."""
+    if shard := config.getoption("shard"):
+        selected = shards.select([item.nodeid for item in items], shard, config.rootpath)
+        config.hook.pytest_deselected(items=[item for item in items if item.nodeid not in selected])
+        items[:] = [item for item in items if item.nodeid in selected]
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -143,6 +143,8 @@ def command(group: Group, events: Path) -> list[str]:
     words += [f"--ignore={path}" for path in group.ignored]
     if group.tier:
         words.append(f"--tier={group.tier}")
+    if group.shard:
+        words.append(f"--shard={group.shard}")
     words += ["-p", "make.runner.plugin", f"--events={events}", "--durations=10"]
     # Keeping every temporary directory would take 4 GB, and pytest lists them all to name the next one.
     words += ["-o", "tmp_path_retention_policy=failed"]

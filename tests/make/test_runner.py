@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import json
 import os
 import signal
 import subprocess
@@ -201,3 +202,26 @@ def test_every_file_is_in_exactly_one_part() -> None:
         runs.update(files(part.paths) - files(part.ignored))
 
     assert [file for file in files(["tests"]) if runs[file] != 1] == []
+
+
+@pytest.mark.costly
+def test_the_shards_have_all_tests_and_each_has_the_guarantees() -> None:
+    Path("tests").mkdir()
+    Path("tests/README.md").write_text("\n## Guarantees\n| Nothing is lost | `test_a.py::test_kept` |\n")
+    cases = "@__import__('pytest').mark.parametrize('case', range(12))\n"
+    Path("tests/test_a.py").write_text(
+        f"{cases}def test_other(case): pass\n{cases}def test_kept(case): pass\n"
+    )
+    runs = []
+    for shard in ("1/2", "2/2"):
+        tests = groups.Tests("a", ["tests"], python=sys.executable, shard=shard)
+        with running(tests) as runner:
+            runner.communicate()
+        assert runner.returncode == 0
+        events = map(json.loads, Path("build/logs/test/a.jsonl").read_text().splitlines())
+        runs.append({event[1] for event in events if event[0] == "finished"})
+
+    assert len(runs[0] | runs[1]) == 24
+    assert len(runs[0] & runs[1]) in (12, 13)  # the first test is in every shard too
+    assert all(sum("test_kept" in test for test in run) == 12 for run in runs)
+    assert all(len(run) < 24 for run in runs)

@@ -327,7 +327,7 @@ def test_up_starts_on_a_red_branch_after_the_agreement(project, tmp_path):
     assert OLD in refusal
     assert "--accept-failures" in refusal
     assert "a" in project.files()
-    assert check.runs == 2
+    assert check.runs == 3  # the preflight, the change, and the target again
     project.run("up", "--drain")
 
 
