@@ -115,4 +115,4 @@ def test_an_install_and_a_listening_test_pass_unedited(project, tmp_path, monkey
     assert project.store.questions().questions == []
     assert "passed" in output
     install = config.read(project.path / config.FILE).workspace.install
-    assert manager == "yarn-berry" or install not in commands, "only the verification installs"
+    assert manager == "yarn-berry" or commands.count(install) == 1, "the check installs, but no agent"

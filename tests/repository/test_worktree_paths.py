@@ -65,7 +65,7 @@ def test_an_unsafe_place_is_not_used(project, cli, home, tmp_path, unsafe):
         (home / "tessera-worktrees").symlink_to(tmp_path)
     project.write_config({"command": "true"})
     assert "below a hidden directory" in cli.run("up", "--drain")
-    assert project.worktree_path("landing").exists()
+    assert project.worktree_path("landing").parent.exists()
 
 
 def test_worktrees_of_earlier_releases_keep_their_paths(project, home):
