@@ -15,7 +15,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import lru_cache
 from typing import Any, Final
 
 from tessera.changes.failures import failure_line
@@ -25,6 +25,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.error_causes import cause_of
 from tessera.core.errors import NotFound, TesseraError
 from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
 from tessera.core.timestamps import instant_us
 from tessera.landing.dependencies.earlier_work import missing, starting_point
 from tessera.landing.lifecycle import team_tasks
@@ -46,6 +47,7 @@ from tessera.worker import Context, Failed, Release
 RECENT_US: Final = 600 * SECOND_US  # a pass of the target that is older may hide an outage
 COMPARISONS_MAX: Final = 2  # a second one is needed if a copied file changes between two runs
 STOPS_MAX: Final = 5  # steps of the check, each of which may hide the next one's failures
+TIMES_CACHED: Final = 1_000
 Reuses = Callable[[CheckResult], bool]
 RETRY: Final = "retry"
 _CHOICES: Final = f"answer `{RETRY}` to check again. Any other answer goes to an agent, with the task."
@@ -66,6 +68,9 @@ class BranchCheck:
     on_start: Callable[[], object] = lambda: None
     is_in_background: bool = False  # if so, another thread reports the branches' progress
     result: CheckResult = field(default_factory=CheckResult)  # of the last call to `failure`
+
+    def __post_init__(self) -> None:
+        self._since_us = max(_submitted_at(each.context, self.repository.runtime) for each in self.group)
 
     def failure(self, commit: str) -> CheckFailure | None:
         """Return what fails on `commit`, apart from the tests that fail on the target too.
@@ -170,13 +175,6 @@ class BranchCheck:
         returned = returned_in(self.group[0].task.brief) if len(self.group) == 1 else None
         return returned is not None and _is_same_failure(returned.why, failure)
 
-    @cached_property
-    def _since_us(self) -> int:
-        """The time from which a result counts: the start of the newest landing, or the last retry."""
-        times = [each.context.store.task(each.context.lease.task_id).created_at for each in self.group]
-        times += filter(None, (retried_at(each.context) for each in self.group))
-        return max(map(instant_us, times))
-
     def _run_target(self, reuses: Reuses) -> CheckResult:
         result = self._run(self.base, reuses, f"{self.repository.target} on its own")
         self.checker.note_target(result)
@@ -202,6 +200,19 @@ class BranchCheck:
             flagged_if_silent(self.repository, group),
         ):
             return self.checker.run(commit, self.should_stop, label=label, on_start=announce, reuses=reuses)
+
+
+def _submitted_at(context: Context, runtime: Runtime) -> int:
+    """Return the time from which results count for a landing: its creation, or the user's last retry."""
+    task_id = context.lease.task_id
+    times = filter(None, (context.store.task(task_id).created_at, retried_at(context)))
+    return _on_own_clock(task_id, max(map(instant_us, times)), runtime.now_us)
+
+
+@lru_cache(maxsize=TIMES_CACHED)
+def _on_own_clock(task_id: str, stored_us: int, now_us: Callable[[], int]) -> int:
+    """Return a task's past time. If the store's clock is ahead, return when this process first saw it."""
+    return min(stored_us, now_us())
 
 
 def blame(
