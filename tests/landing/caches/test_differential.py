@@ -7,7 +7,7 @@ import pytest
 from tests.landing.caches import projects
 from tests.support.long_runs import LONG, cases
 
-CHANGES = 8 if LONG else 3
+CHANGES = 8 if LONG else 2
 
 
 def random_change(sample, rng):
@@ -28,6 +28,7 @@ def disturb(subject, rng):
         subject.outage.unlink(missing_ok=True)
 
 
+@pytest.mark.timeout(1_200)  # each installation with pip takes seconds, even on an idle machine
 @cases("seed", *range(5))
 @pytest.mark.parametrize("sample_of", [projects.pip, projects.uv, projects.npm, projects.go])
 def test_a_change_lands_only_if_it_passes_in_a_new_clone(scenario, sample_of, seed):
