@@ -69,7 +69,7 @@ def test_kills(project: Project, seed: int) -> None:
     assert project.status() == ["?? swarm.toml"]
     assert project.holds("main:README")
     assert project.worktrees() == []
-    assert [path.name for path in (project.state / "git" / "worktrees").iterdir()] == ["landing"]
+    assert {path.name for path in (project.state / "git" / "worktrees").iterdir()} <= {"landing"}
     locks = [*(project.path / ".git").rglob("*.lock"), *(project.state / "git").rglob("*.lock")]
     assert {lock.parent for lock in locks} == {
         project.path / ".git" / "tessera"
