@@ -7,7 +7,7 @@ of tests can contain it.
 One worktree can be *prepared*: its dependencies are installed in advance, and it is set aside until a run
 takes it. It returns to the same path, so nothing in it is rewritten.
 
-Why: docs/decisions/coding-agents.md#a-deciding-run-installs-anew
+Why: docs/decisions/coding-agents.md#a-deciding-run-reinstalls
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 The *check* is the command, usually the tests, that a branch must pass before it is merged. It has a `Part`
 for each project in the repository. A test is *excused* if it already fails on the target branch.
 
-Why: docs/decisions/coding-agents.md#a-deciding-run-installs-anew
+Why: docs/decisions/coding-agents.md#a-deciding-run-reinstalls
 """
 
 from __future__ import annotations
