@@ -166,9 +166,9 @@ def test_set_a_missing_variable(pipeline, monkeypatch):
     pipeline.start(flow)
     monkeypatch.delenv("SERVICE_KEY")
     pipeline.finish()
-    monkeypatch.setenv("SERVICE_KEY", "new-sesame-0123456789")
+    monkeypatch.setenv("SERVICE_KEY", "old-sesame-0123456789")
 
-    assert follow(pipeline, "Set it on all workers", flow) == "new"
+    assert follow(pipeline, "Set it on all workers", flow) == "old"
 
 
 def test_catch_an_exception_inside_its_step(pipeline):

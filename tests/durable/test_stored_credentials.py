@@ -13,7 +13,6 @@ from tessera.durable import App
 from tessera.durable.stored import credentials
 from tessera.durable.stored.codec import dump
 from tessera.durable.stored.exception_parts import NotRecorded
-from tessera.durable.stored.exceptions import describe_error
 from tests.durable.round_trips import copies, replayed
 
 pytestmark = pytest.mark.external
@@ -75,15 +74,6 @@ def test_own_exceptions_come_back_under_any_name(name):
     copy = replayed(replayed(error))
 
     assert (vars(copy), copy.args) == (vars(error), error.args)
-
-
-def test_an_own_exception_keeps_a_key_from_the_environment_only_by_name(monkeypatch):
-    monkeypatch.setenv("SOME_KEY", "hunter2-0123456789")
-    error = Expired()
-    error.used = Page(os.environ["SOME_KEY"])
-
-    assert "hunter2" not in repr(describe_error(error))
-    assert replayed(error).used == error.used
 
 
 def test_a_key_that_the_constructor_loads_is_not_stored(monkeypatch):

@@ -25,6 +25,7 @@ _REMEDIES: Final = {
     "reuse": "If the recorded result is still right, run `tessera retry {} --reuse-changed`.",
     "rerun": "To run the step again, which repeats its effects, run `tessera retry {} --rerun-changed`.",
     "accept": "To continue anyway, run `tessera retry {} --reuse-changed`.",
+    "substitute": "To continue with today's value instead, run `tessera retry {} --reuse-changed`.",
     "restart": "To repeat every step, run `tessera retry {} --from-scratch`.",
 }
 

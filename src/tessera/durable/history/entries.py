@@ -93,7 +93,7 @@ class Outcome(CallEvent, kw_only=True):
         positions: The inputs that are streams, and how far the step has read them.
         origins: See `ObjectStates`.
         is_overlapped: The step's changes may include those of a step that was still running.
-        secrets: The environment variables that are named in the output, each with a hash of its fixed part.
+        secrets: The environment variables that the output or the changes name, each with its fingerprint.
     """
 
     responses: dict[str, bool] | None = None
@@ -172,11 +172,15 @@ class Abandoned(End):
 
 
 class Amended(Event):
-    """Other branches changed a step's inputs between the entry `key` and its delivery."""
+    """A correction of the outcome in the entry `key`.
+
+    Other branches changed the step's inputs before its delivery, or the `secrets` now have other values.
+    """
 
     key: str
     changes: list[Any] | str | None
     lost: dict[str, list[str]] | None = None
+    secrets: dict[str, str] | None = None
 
 
 class Relied(Event):

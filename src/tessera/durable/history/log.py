@@ -196,9 +196,11 @@ class History:
                 self.streamed[key] = step, entry.name
             case Forked():
                 self._fork(entry)
-            case Amended(key, changes, lost) if isinstance(end := self._by_key[key].event, End):
+            case Amended(key, changes, lost, secrets) if isinstance(end := self._by_key[key].event, End):
                 end.changes = changes
                 end.lost = lost
+                if secrets:
+                    end.secrets = (end.secrets or {}) | secrets
             case Relied(keys):
                 self.retryable_failures &= ~self.bits(keys)
             case Withdrawn(keys, discarded):

@@ -1,26 +1,23 @@
 """Decide whether a replay may use a recorded call: keep the record, run the call again, or stop the task.
 
 A replay runs a task function again, and gives each call (a step or a wait) its recorded outcome. That may be
-wrong if the call has changed, if the step's changes to its inputs cannot be repeated, or if its outcome
-contains a secret from the environment that is now missing or different. The task then stops with
-`CodeChanged`, which lists *causes*. An operator's retry records a decision for them: "reuse" or "rerun".
+wrong if the call has changed, or if the step's changes to its inputs cannot be repeated. The task then stops
+with `CodeChanged`, which lists *causes*. An operator's retry records a decision for them: "reuse" or "rerun".
 """
 
 from __future__ import annotations
 
-import os
 from functools import partial
-from typing import Any, Final, NoReturn
+from typing import Final, NoReturn
 
 from tessera.durable.errors import EndOfHistory, Rerun
 from tessera.durable.history.calls import THREAD, Call
-from tessera.durable.history.entries import End, Entry, Outcome, digest
+from tessera.durable.history.entries import End, Entry
 from tessera.durable.history.log import Record
 from tessera.durable.history.replay import Replay
 from tessera.durable.inputs.changes import Changes
 from tessera.durable.inputs.comparison import ARGUMENTS, cause_of
 from tessera.durable.running.execution import Execution
-from tessera.durable.stored import credentials
 
 _UNREPEATABLE: Final = "step {!r} changed {}, and a replay cannot repeat that change"
 _CHANGE_ADVICE: Final = "Return the data from the step, or create the object inside it"
@@ -116,32 +113,3 @@ def watch_changes(execution: Execution, step: Call, changes: Changes) -> None:
             f"{changes.name_of(label)} may include its change, which would then count twice"
         )
         execution.decision(problem, _CHANGE_ADVICE, f"overlap in {cause_of(step.name, label)}")
-
-
-# Secrets, which are recorded by the names of their variables
-
-
-def conceal_secrets(step: Call, event: Outcome, output: Any) -> Any:
-    """Replace the secrets in JSON with their variables' names, and list those in the event."""
-    output, names = credentials.conceal(output)
-    event.secrets = {name: _hash_of_variable(step, name) for name in names} or None
-    return output
-
-
-def reveal_secrets(execution: Execution, step: Call, event: Outcome, output: Any) -> Any:
-    """Undo `conceal_secrets`. Stop if a variable is missing, or may hold data and has changed."""
-    for name, hashed in (event.secrets or {}).items():
-        problem = f"the recorded outcome of step {step.name!r} contains the environment variable {name}"
-        if name not in os.environ:
-            advice = "Set it on all workers, and run `tessera retry`"
-            execution.changed(f"{problem}, which is not set", advice=advice)
-        cause = f"${name}"
-        is_accepted = execution.policy.on_change == "reuse" or cause in execution.history.decisions.by_cause
-        if hashed != _hash_of_variable(step, name) and not is_accepted:
-            advice = "Restore it, and run `tessera retry`. Otherwise its new value takes its place"
-            execution.changed(f"{problem}, which has changed", "reuse", advice=advice, causes=[cause])
-    return credentials.reveal(output, event.secrets or ())
-
-
-def _hash_of_variable(step: Call, name: str) -> str:
-    return digest(step.run_state.salt, credentials.fixed_part(name))[:16]

@@ -46,14 +46,14 @@ from tessera.durable.inputs import display
 from tessera.durable.inputs.changes import Changes
 from tessera.durable.inputs.comparison import Inputs
 from tessera.durable.options import StepOptions
-from tessera.durable.running import replay_checks, threads
+from tessera.durable.running import recorded_secrets, replay_checks, threads
 from tessera.durable.running.dispatch import Dispatcher
 from tessera.durable.running.execution import Execution
 from tessera.durable.running.interception import interceptor
 from tessera.durable.running.step_writes import StepWrites, check_earlier_write
 from tessera.durable.scheduling import loop_hooks
 from tessera.durable.scheduling.scheduler import Scheduler
-from tessera.durable.stored import classes, codec
+from tessera.durable.stored import classes, codec, credentials
 from tessera.durable.stored.exceptions import describe_error, rebuild_error, text_of
 from tessera.durable.transactions.tracker import immediately
 from tessera.durable.validation import values
@@ -173,6 +173,7 @@ class StepCall(Call):
     async def _replay_or_run(self) -> Any:
         while (entry := await self._calls.outcome(self)) is not None:
             check_earlier_write(self._execution, self)
+            recorded_secrets.check(self._execution, self, entry)
             if not replay_checks.repeat_changes(self._execution, self, self._changes, entry):
                 inside = _InsideStep(self._execution, self, self._calls.scheduler(), asyncio.current_task())
                 with inside, self._running_again(entry):
@@ -216,7 +217,9 @@ class StepCall(Call):
         # The inputs may have changed further during that wait.
         recorded = getattr(entry.event, "changes", None)
         if recorded and (changes := self._changes.find()) != recorded:
-            self._execution.history.append(entries.Amended(entry.key, changes, self._changes.lost or None))
+            secrets = recorded_secrets.in_changes(self, changes) or None
+            amended = entries.Amended(entry.key, changes, self._changes.lost or None, secrets)
+            self._execution.history.append(amended)
         if scheduler is not None:
             self._execution.sharing.switch(to_function=True)
         if error is not None:
@@ -227,6 +230,7 @@ class StepCall(Call):
         entry = self._calls.outcome_blocking(self)
         if entry is not None:
             check_earlier_write(self._execution, self)
+            recorded_secrets.check(self._execution, self, entry)
             if not replay_checks.repeat_changes(self._execution, self, self._changes, entry):
                 with self._running_again(entry):
                     self._run_tries_blocking()
@@ -278,16 +282,12 @@ class StepCall(Call):
                 return self._restore(entry, event)
         except InvalidValue as error:
             execution.changed(f"the recorded result of step {self.name!r} does not fit its type: {error}")
-        raise execution.raising(
-            rebuild_error(replay_checks.reveal_secrets(execution, self, event, entry.output)), entry
-        )
+        raise execution.raising(rebuild_error(credentials.reveal(entry.output, event.secrets or ())), entry)
 
     def _restore(self, entry: Entry, event: entries.Returned) -> Any:
         """Rebuild a result from its JSON and its recorded types."""
         hint = values.return_hint(self._function.func)
-        output, types = replay_checks.reveal_secrets(
-            self._execution, self, event, [self._take_output(entry), event.types]
-        )
+        output, types = credentials.reveal([self._take_output(entry), event.types], event.secrets or ())
         if entry.is_legacy:
             return values.from_json(output, classes.legacy_type(types["type"]) if "type" in types else hint)
         return codec.load(output, types, hint)
@@ -474,9 +474,7 @@ class StepCall(Call):
             is_final = self._options.retries is not None or isinstance(error, self._options.no_retry)
             failure = entries.Raised(call, was_cancelled, changes, is_final)
             place = failures.place_of(error, self.run_state.lifetimes.package)
-            description = replay_checks.conceal_secrets(
-                self, failure, describe_error(error) | {"place": place}
-            )
+            description = recorded_secrets.conceal(self, failure, describe_error(error) | {"place": place})
             return self._append(failure, description, error), None
         if self._writes and (problem := self._writes.reject()):
             self._append(entries.Retried(call), None, problem)
@@ -489,7 +487,7 @@ class StepCall(Call):
             message = f"the result of step {self.name!r} cannot be recorded: {invalid}{advice}"
             execution.interrupt(Failed(message, retry=False))
         returned = entries.Returned(call, was_cancelled, changes)
-        output, returned.types = replay_checks.conceal_secrets(self, returned, [output, types])
+        output, returned.types = recorded_secrets.conceal(self, returned, [output, types])
         entry = self._append(returned, output)
         self._take_output(entry)
         return entry, result
@@ -498,6 +496,7 @@ class StepCall(Call):
         """Append a try's entry with its duration and costs, and end or reset its stream."""
         if isinstance(event, entries.End):
             self._changes.describe(event)
+            event.secrets = (event.secrets or {}) | recorded_secrets.in_changes(self, event.changes) or None
             event.call.check = self._changes.check(has_key=bool(self.explicit))
         *other_costs, own_cost = self._meter.close() or [{}]  # a row has only one model
         event.responses = self._meter.usage.responses.copy() or None

@@ -3,9 +3,9 @@
 Credentials are left out of a library's objects, such as clients. The application's own values must come back
 whole, whatever they are called. `is_from_library` tells the two apart by where a class is defined.
 
-A secret from the environment is represented by the name of its variable, so that it can rotate. This also
-keeps it out of a step's recorded result, exception and changes. An *outline* is the copy of a step's input
-that is hashed.
+A secret from the environment is represented by the name of its variable. In a step's inputs, that lets it
+rotate. It also keeps the secret out of the recorded result, exception and changes. An *outline* is the copy
+of a step's input that is hashed.
 """
 
 from __future__ import annotations
@@ -162,6 +162,6 @@ def reveal(output: Any, names: Iterable[str]) -> Any:
 
 
 def fixed_part(name: str) -> str:
-    """Return what may be data in a variable, so that it must not change: all but a certain credential."""
+    """Return what may be data in a variable: all but a certain credential."""
     value = os.environ.get(name, "").strip()
     return _references(_environment()).get(value, value)

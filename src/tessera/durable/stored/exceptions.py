@@ -105,9 +105,6 @@ def _describe(
         if is_own and name not in _RESPONSE_BODIES:
             output, types, _ = codec.dump(value, scope=Scope.OWN)
             if not shows_credential(msgspec.json.encode([output, types]).decode()):
-                concealed, variables = credentials.conceal([output, types])
-                if name and variables:
-                    return {"concealed": concealed, "variables": variables}
                 return {"value": output, "types": types}
         if name and is_credential(name, value):
             return None
@@ -127,7 +124,7 @@ def _restore(part: Any) -> Any:
             return rebuild_error(part["error"])
         if "http" in part:
             return exception_parts.rebuild_http(codec.load(part["http"], part["types"]))
-        if "concealed" in part:
+        if "concealed" in part:  # up to version 0.9
             return codec.load(*credentials.reveal(part["concealed"], part["variables"]))
         return codec.load(part["value"], part["types"])
     return msgspec.UNSET
