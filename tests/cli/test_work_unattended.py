@@ -32,6 +32,12 @@ LOGINS = [
     ("claude", "echo 'Failed to authenticate. API Error: 401 OAuth token has expired'"),
     ("codex", "echo 'ERROR: unexpected status 401 Unauthorized: Token expired' >&2"),
 ]
+PASSED_ON = [
+    ("claude", "Invalid API key \u00b7 Please run /login"),
+    ("claude", "Invalid API key \u00b7 Fix external API key"),
+    ("claude", "Credit balance is too low"),
+    ("codex", "ERROR: Your access token could not be refreshed. Please log out and sign in again."),
+]
 
 
 def outcomes(store) -> list[tuple[str, int]]:
@@ -233,6 +239,20 @@ def test_a_missing_login_stops_the_worker_after_its_running_tasks(cli, store, na
     assert "No attempt was used." in result.stderr
     assert f"Start `{name}` by hand, and log in" in result.stderr
     assert outcomes(store) == [("done", 0), ("ready", 0), ("ready", 0)]
+
+
+@pytest.mark.parametrize(("name", "message"), PASSED_ON)
+def test_an_agent_programs_missing_login_is_recognized_behind_a_script(cli, store, name, message) -> None:
+    for words in "abc":
+        store.enqueue("q", words)
+    command = script("ask.sh", f"echo '{message}'; exit 1")
+
+    stderr = cli(*WORK, "--drain", "--", command, code=1).stderr
+
+    assert f"{name} is not logged in" in stderr or f"{name} has no credit left" in stderr
+    assert outcomes(store) == [("ready", 0)] * 3
+    cli(*WORK, "--drain", "--keep-going", "--", command)
+    assert outcomes(store) == [("dead", 3)] * 3
 
 
 @pytest.mark.parametrize(

@@ -134,6 +134,19 @@ _AMBIGUOUS: Final = re.compile(
     r"|Incorrect API key|Missing environment variable|(API Error: |unexpected status )40[1-3]",
     re.I,
 )
+# Wordings of a missing login or credit that no other program uses, by the program's name.
+_SIGNATURES: Final = {
+    "claude": re.compile(
+        "[\\w ]{0,40}\u00b7 Please run /login|Invalid API key \u00b7 |Your apiKeyHelper script is failing"
+        r"|Failed to authenticate[.:] (API Error|OAuth)|Credit balance is too low\Z"
+    ),
+    "codex": re.compile(
+        r"unexpected status 40[12] .*, url: http\S+/responses|Missing environment variable: `\w+`\."
+        r"|Your access token could not be refreshed.* (log out and )?sign in again"
+        r"|Quota exceeded\. Check your plan and billing details",
+        re.S,
+    ),
+}
 # The body of a response can spread Codex's error over several lines, and its count of tokens follows.
 _CODEX_ERROR: Final = re.compile(r"ERROR: [^\n]*(\n.*, url: http[^\n]*)?(?=(\ntokens used\n[^\n]+)?\Z)", re.S)
 
@@ -186,6 +199,11 @@ class AccountError(NamedTuple):
     def is_subscription_limit(self) -> bool:
         """True if the message has the very words of a plan of Claude Code or Codex, and a reset time."""
         return bool(_SUBSCRIPTION.match(self.message)) and _names_reset_time(self.message)
+
+    @property
+    def program(self) -> str | None:
+        """The agent program whose very words report a missing login or credit, if the message has those."""
+        return next((name for name, words in _SIGNATURES.items() if words.match(self.message)), None)
 
     @property
     def is_ambiguous(self) -> bool:

@@ -155,10 +155,11 @@ class AgentAccount:
 
     async def excuse(self, error: AccountError, context: Context) -> Release | None:
         """Return how to give back a task whose command has ended with `error`, or None if it has failed."""
-        if self._program is None and not (self._may_stop and error.is_subscription_limit):
+        program = self._program or error.program
+        if program and error.remedy:
+            return self._needs_person(error, program)
+        if program is None and not (self._may_stop and error.is_subscription_limit):
             return None  # any script can print the other messages
-        if error.remedy:
-            return self._needs_person(error)
         task_id = context.lease.task_id
         reset_us = error.reset_us(self._runtime.now_us())
         delay = 0
@@ -176,10 +177,10 @@ class AgentAccount:
         reason = "provider outage" if error.kind == "outage" else "usage limit"
         return Release(0 if self.problem else delay, reason=reason)
 
-    def _needs_person(self, error: AccountError) -> Release | None:
+    def _needs_person(self, error: AccountError, program: str) -> Release | None:
         if not self._may_stop:
             return None
-        self._stop(f"the command cannot use its account. {_SPARED}\n{error.advice(str(self._program))}")
+        self._stop(f"the command cannot use its account. {_SPARED}\n{error.advice(program)}")
         return Release(reason=f"no {error.kind}")
 
     def _delay_after_limit(self, task_id: str) -> int:

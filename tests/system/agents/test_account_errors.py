@@ -69,6 +69,12 @@ CASES: list[tuple[str, str, Refuse | None, str | None]] = [
     ("claude", "mid-response", Refuse(200, DOWN), "outage"),
     ("claude", "unreachable", None, "outage"),
     ("claude", "expired", REJECTED, "login"),
+    (
+        "claude",
+        "wrong key",
+        Refuse(401, {"type": "authentication_error", "message": "invalid x-api-key"}),
+        "login",
+    ),
     ("claude", "key helper", REJECTED, "login"),
     ("claude", "invalid", INVALID, None),
     ("codex", "balance", Refuse(429, NO_QUOTA), "credit"),
@@ -188,6 +194,7 @@ def check_command(home: Home, program: str, cause: str, kind: str | None) -> Non
     )
     error = judge(result.returncode, result.stdout, result.stderr).account_error
     assert (error and error.kind) == kind, (result.stdout, result.stderr)
+    assert (error and error.program) == (program if kind in ADVICE else None)  # as behind a script
     assert error is None or error.is_for_model == (cause in ("one model", "milliseconds"))
 
 
