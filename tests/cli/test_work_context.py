@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tessera.library import Tessera
+from tests.wake.conftest import until
 
 pytestmark = pytest.mark.costly
 
@@ -54,10 +55,50 @@ def test_only_an_agent_program_is_told_by_default(cli, store, given, arguments, 
     store.set_instructions("q", "Answer in French.")
     task_id = store.enqueue("q", given)
 
+    if not (is_told or "--no-context" in arguments):
+        refusal = cli("work", "q", "--drain", *arguments, code=2).stderr
+        assert "queue q has instructions, which this command would not get" in refusal
+        assert store.task(task_id).attempts == 0
+        arguments = ("--no-context", *arguments)
     work(cli, *arguments)
 
     text = given if given == "Words" else '{"a":1}'
     assert store.result(task_id) == (f"{text}\n\n# Instructions\n\n- Answer in French." if is_told else given)
+
+
+def test_only_instructions_for_the_workers_queues_and_kinds_need_a_choice(cli, store):
+    store.define_queue("other")
+    store.set_instructions("other", "Answer in French.", kind="quiz")
+    store.set_instructions("q", "Answer in French.")
+    store.set_instructions("q", "")
+
+    work(cli, "--", "./wrapper")
+    work(cli, "--also", "other", "--kind", "dump", "--", "./wrapper")
+    assert (
+        "queue other has" in cli("work", "q", "--also", "other", "--drain", "--", "./wrapper", code=2).stderr
+    )
+
+
+@pytest.mark.parametrize("options", [(), ("--parallel", "3")])
+def test_instructions_that_are_set_later_stop_the_worker_after_its_running_task(
+    any_cli, store, pipe, options
+):
+    running = store.enqueue("q", f"echo on >{pipe.path}; until test -e go; do sleep 0.1; done; echo done")
+
+    with any_cli.process("work", "q", "--poll", "0.05", *options, "--", "sh") as worker:
+        assert pipe.line() == "on"
+        store.set_instructions("q", "Answer in French.")
+        later = store.enqueue("q", "cat")
+        if options:
+            until(lambda: store.task(later).attempts, "the claim")
+        Path("go").touch()
+        _, stderr = worker.communicate(timeout=120)
+
+    assert (worker.returncode != 0, "or with --no-context" in stderr) == (True, True), stderr
+    assert store.result(running, 0) == "done"
+    assert (store.task(later).state, store.task(later).failures) == ("ready", 0)
+    work(any_cli, "--context", "--", "./wrapper")
+    assert "Answer in French." in store.result(later)
 
 
 @pytest.mark.parametrize("content", ["Go", [{"type": "text", "text": "Go"}]])

@@ -14,6 +14,7 @@ import click
 
 from tessera.agent_programs import program_of
 from tessera.cli.common import command_lines
+from tessera.cli.workers.withheld_instructions import InstructionsGuard, check_queues
 from tessera.core.runtime import Runtime
 from tessera.worker import Worker
 from tessera.worker.circuit_breaker import AgentAccount, CircuitBreaker
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 
 def run(
     worker: Worker,
+    store: Tessera,
     params: Mapping[str, Any],
     shutdown: Shutdown,
     breaker: CircuitBreaker | None,
@@ -46,6 +48,10 @@ def run(
     command = params["command"]
     once = params["once"]
     drain = params["drain"]
+    has_context = starts_agent(command) if params["context"] is None else params["context"]
+    needs_choice = params["context"] is None and not has_context
+    if needs_choice:
+        check_queues(store, [params["queue"], *params["also"]], params["kinds"])
     if is_watched and not (params["quiet"] or once or drain or shutdown.is_supervised):
         results = command_lines.command("results", params["queue"])
         click.echo(f"Taking tasks until you press Ctrl-C. For the answers: {results}", err=True)
@@ -59,7 +65,6 @@ def run(
         may_wait=params["wait"] or (not once and (params["keep_going"] or is_watched or not drain)),
         may_stop=not params["keep_going"],
     )
-    has_context = starts_agent(command) if params["context"] is None else params["context"]
     briefing = Briefing(command) if has_context else None
     handler = CommandHandler(
         command,
@@ -70,13 +75,14 @@ def run(
         briefing=briefing,
         unattended=Unattended(CommandLimits(params["timeout"], is_agent=is_agent), account, shutdown),
     )
-    worker.handles(*params["kinds"])(handler)
-    if briefing:
+    guard = InstructionsGuard(handler, worker.finish)
+    worker.handles(*params["kinds"])(guard if needs_choice else handler)
+    if has_context or needs_choice:
         claim_with_handover(worker)
     run_unattended(worker, account.pause_seconds)
     run_worker(worker, shutdown, once=once, drain=drain)
-    if account.problem:
-        raise account.problem
+    if problem := account.problem or guard.problem:
+        raise problem
 
 
 def enforce_budgets(

@@ -210,7 +210,7 @@ def _runnable(program: str, *arguments: str) -> list[str] | None:
 @click.option(
     "--context/--no-context",
     default=None,
-    help="Add notes and results.  [default: for agents]",
+    help="Add instructions and notes.  [default: for agents]",
 )
 @click.option("--keep-going", is_flag=True, help="Do not stop after repeated setup failures.")
 @click.option("--quiet", is_flag=True, help="Report only failed tasks and lost leases.")
@@ -380,7 +380,7 @@ def work(
             command_worker.enforce_budgets(
                 runner, store, queues, agent_flags, worker or default_name(), poll_seconds, runtime
             )
-        command_worker.run(runner, params, shutdown, breaker, runtime, is_watched=_is_watched())
+        command_worker.run(runner, store, params, shutdown, breaker, runtime, is_watched=_is_watched())
     elif context is False:
         raise click.UsageError("--no-context applies only to a plain command, not with --agent or --worktree")
     elif timeout:
