@@ -24,7 +24,7 @@ def plan(store: Tessera, day: str) -> str:
         for city in CITIES
     ]
     return store.enqueue(
-        queue="weather", kind="report", task_id=f"{day}:report", brief={"day": day}, depends_on=measured
+        queue="weather", kind="report", task_id=f"{day}:report", brief={"day": day}, after=measured
     )
 
 

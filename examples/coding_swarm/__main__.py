@@ -36,16 +36,16 @@ def plan(owner: Tessera) -> None:
     for chore in CHORES:
         ids = {step: f"{chore}:{step}" for step in ("survey", "patch", "merge")}
         task = {"queue": QUEUE, "brief": {"chore": chore}}
-        owner.enqueue(task, kind="survey", task_id=ids["survey"], depends_on=before)
+        owner.enqueue(task, kind="survey", task_id=ids["survey"], after=before)
         owner.enqueue(
             task,
             kind="patch",
             task_id=ids["patch"],
             effect_class="write-internal",
-            depends_on=[ids["survey"]],
+            after=[ids["survey"]],
         )
         owner.enqueue(
-            task, kind="merge", task_id=ids["merge"], effect_class="write-repo", depends_on=[ids["patch"]]
+            task, kind="merge", task_id=ids["merge"], effect_class="write-repo", after=[ids["patch"]]
         )
         before = [ids["merge"]]
 

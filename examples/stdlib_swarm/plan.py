@@ -81,7 +81,7 @@ def set_up(owner: Tessera, plan: Plan) -> Keys:
         )
         for package, files in plan.packages.items()
     ]
-    owner.enqueue(queue="report", kind="report", task_id=REPORT, depends_on=ids, brief={"packages": len(ids)})
+    owner.enqueue(queue="report", kind="report", task_id=REPORT, after=ids, brief={"packages": len(ids)})
 
     # Workers may only run read-only tasks. Resuming a task requires a different key than the one that parked
     # it.

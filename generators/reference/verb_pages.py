@@ -32,6 +32,7 @@ FORMS = {
     names.STEP_KEY_PATTERN: "step key",
     names.STREAM_ID_PATTERN: "up to 40 letters, digits and `._-`",
     names.MEDIA_TYPE_PATTERN: "media type",
+    names.ASCII_PATTERN: "ASCII text",
     names.IDEMPOTENCY_KEY_PATTERN: "idempotency key",
     names.CHANGE_PATTERN: "change id",
     names.TRACEPARENT_PATTERN: "W3C traceparent",

@@ -99,6 +99,7 @@ def test_install_can_offer_all_tools(cli: Cli, tmp_path: Path) -> None:
     """The choice is saved as an argument, because Codex does not pass its environment to a server."""
     cli("mcp", "install", "codex", "--settings", str(tmp_path / "file"), "--tools", "all", "--yes")
     assert '"--tools", "all"' in (tmp_path / "file").read_text()
+    assert 'env_vars = ["TESSERA_LABELS"]' in (tmp_path / "file").read_text()
 
 
 def test_install_warns_if_the_store_is_unusable(cli: Cli, tmp_path: Path, unreachable_url: str) -> None:

@@ -1,4 +1,4 @@
-"""`--depends-on` waits for success and `--after` for any end. A blocked task hangs nothing."""
+"""`--needs` waits for success and `--after` for any end. A blocked task hangs nothing."""
 
 import pytest
 
@@ -14,7 +14,7 @@ def failed(cli, store):
     store.define_queue("q", max_attempts=1)
     cli("enqueue", "q", "backup", "--id", "backup")
     cli("enqueue", "q", "lint", "--id", "lint")
-    cli("enqueue", "q", "purge", "--id", "purge", "--depends-on", "backup", "--after", "lint")
+    cli("enqueue", "q", "purge", "--id", "purge", "--needs", "backup", "--after", "lint")
     cli("enqueue", "q", "report", "--id", "report", "--after", "purge")
     cli("enqueue", "q", "tidy", "--id", "tidy", "--after", "backup", "--depends-on", "lint")
     return cli(*DRAIN, *UNLESS_BACKUP)
@@ -56,6 +56,17 @@ def test_the_answer_waives_only_the_failure_that_the_question_named(store) -> No
     assert (lease.task_id, store.claim("q", "w").task_id) == ("purge", copy)
 
 
+@pytest.mark.parametrize("column", ["needs", "depends_on"])
+def test_a_sheet_has_the_same_two_words(cli, store, tmp_path, column) -> None:
+    sheet = tmp_path / "tasks.csv"
+    sheet.write_text(f"task_id,step,{column},after\nfirst,backup,,\npurge,purge,first,\ntidy,tidy,,first\n")
+    store.define_queue("q", max_attempts=1)
+    cli("enqueue", "q", "--file", str(sheet))
+    cli(*DRAIN, *UNLESS_BACKUP)
+
+    assert states(store, "first", "purge", "tidy") == ["dead", "waiting", "done"]
+
+
 def test_a_person_lets_a_blocked_task_run(cli, store, failed) -> None:
     cli("answer", "purge", "run")
     cli(*DRAIN, "cat")
@@ -81,7 +92,7 @@ def test_the_reason_and_the_remedy_are_shown(cli, failed, arguments, code) -> No
 def test_a_script_cannot_claim_a_blocked_task(any_cli, store) -> None:
     any_cli("enqueue", "q", "backup", "--id", "backup")
     any_cli("cancel", "backup")
-    any_cli("enqueue", "q", "purge", "--id", "purge", "--depends-on", "backup")
+    any_cli("enqueue", "q", "purge", "--id", "purge", "--needs", "backup")
     any_cli("claim", "q")
     assert store.task("purge").attempts == 0
 

@@ -155,6 +155,18 @@ def test_known_problems_raise_and_leave_the_transaction_usable(echo, db):
     assert duplicate.result(timeout=0) == first.result(timeout=0)
 
 
+def test_a_task_needs_a_failed_one_or_only_comes_after_it(echo, store, db):
+    failed = echo.enqueue("backup")
+    failed.cancel()
+    task = echo.options(connection=db)
+    blocked = task.options(needs=[failed.task_id]).enqueue("purge")
+    task.options(after=[failed.task_id]).enqueue("tidy")
+    orphans = [task.options(**{option: ["missing"]}).enqueue("orphan") for option in ("needs", "after")]
+    db.commit()
+    assert outputs(echo) == ["tidy"]
+    assert [handle.state() for handle in (blocked, *orphans)] == ["waiting", "dead", "dead"]
+
+
 def test_rejected_tasks_are_visible_and_block_no_other(echo, store, db, caplog):
     task = echo.options(connection=db)
     orphan = task.options(depends_on=["missing"]).enqueue("orphan")

@@ -102,3 +102,39 @@ def test_a_spent_budget_lets_inner_steps_finish_and_frees_the_worker(pipeline):
     pipeline.app.budget("tenant", usd=1)
     pipeline.handle = task.options(labels=ACME).enqueue()
     assert (pipeline.run().wait_reason, pipeline.handle.cost().usd) == ("budget", 2)
+
+
+def test_a_task_that_a_step_enqueues_is_erased_with_its_tenant(pipeline):
+    def flow(context):
+        def send():
+            pipeline.store.enqueue_batch([{"queue": "default", "kind": "other", "brief": {"to": "ada"}}])
+            pipeline.store.enqueue("default", "Write to ada")
+            leaf.enqueue_many([1])
+            leaf.options(labels={"user": "ada"}).enqueue(2)
+            pipeline.store.enqueue("default", "Rebuild the index", labels={}, task_id="shared-words")
+            leaf.options(labels={}, task_id="shared-step").enqueue(3)
+
+        context.step("send", send)
+        context.enqueue(leaf.options(labels={}, task_id="shared-context"), 4)
+
+    leaf = pipeline.child(read_labels)
+    pipeline.handle = pipeline.deploy(flow).options(labels=ACME).enqueue()
+    pipeline.run()
+    leaf.options(task_id="outside").enqueue(5)
+    assert len(pipeline.store.tasks(labels=ACME | {"user": "ada"}).tasks) == 1
+    for task in pipeline.store.tasks(state="ready").tasks:
+        pipeline.store.cancel(task.task_id)
+    pipeline.store.erase_tasks(labels=ACME)
+
+    left = {task.task_id for task in pipeline.store.tasks().tasks}
+    assert left == {"shared-words", "shared-step", "shared-context", "outside"}
+
+
+def test_a_unique_key_is_scoped_by_labels(pipeline):
+    task = pipeline.deploy(lambda tenant: tenant).options(unique_key="2026-12")
+    handles = [task.options(labels=each).enqueue(each["tenant"]) for each in (ACME, ZETA, ACME)]
+    pipeline.handle = handles[0]
+    pipeline.run()
+
+    assert [handle.result(timeout=0) for handle in handles] == ["acme", "zeta", "acme"]
+    assert handles[0].task_id == handles[2].task_id

@@ -12,6 +12,8 @@ SAMPLES = {
     "task_id": {"task_id": "chosen"},
     "depends_on": {"depends_on": ["earlier"]},
     "needs": {"needs": ["earlier"]},
+    "after": {"after": ["earlier"]},
+    "layout": {"layout": "[{}]"},
     "delay_seconds": {"delay_seconds": 60},
     "cancel_after_seconds": {"cancel_after_seconds": 3_600},
     "traceparent": {"traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"},

@@ -30,7 +30,7 @@ class ScheduleMethods:
         Args:
             name: The schedule's name.
             **settings: Any of the following.
-                task: The task to enqueue, with the fields of `enqueue` except `task_id` and `depends_on`.
+                task: The task to enqueue, with the fields of `enqueue` except `task_id` and dependencies.
                     Omitted fields keep their values.
                 cron: A cron expression (minute hour day month weekday), such as "0 3 * * 1" for Mondays at
                     03:00.

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
-from tessera.core import text_tasks
+from tessera.core import running_labels, text_tasks
 from tessera.core.errors import InvalidRequest, NotFound
 
 CANCEL_REASON: Final = "cancelled by its caller"
@@ -21,12 +21,13 @@ def task_fields(
     spec: Mapping[str, Any] | str | None, values: Sequence[Any], keywords: Mapping[str, Any]
 ) -> dict[str, Any]:
     """Return the request for the arguments of `Tessera.enqueue`."""
+    inherited = running_labels.current()
     if isinstance(spec, str):
-        fields = _with_positional(spec, values, with_brief(keywords))
+        fields = _with_positional(spec, values, with_brief(running_labels.added_to(keywords, inherited)))
     elif values:
         raise TypeError(f"the first argument is not the name of a queue: {_FORMS}")
     else:
-        fields = {**(spec or {}), **keywords}
+        fields = running_labels.added_to({**(spec or {}), **keywords}, inherited)
         if "input" not in fields:
             return fields  # the protocol's own fields have no defaults
         fields = with_brief(fields)
@@ -65,6 +66,15 @@ def with_briefs(tasks: Any) -> Any:
         else:
             listed.append(with_brief(task))
     return listed
+
+
+def batch_fields(tasks: Any) -> Any:
+    """Return the tasks of the request for `Tessera.enqueue_batch`."""
+    listed = with_briefs(tasks)
+    inherited = running_labels.current()
+    if not (inherited and isinstance(listed, list)):
+        return listed
+    return [running_labels.added_to(task, inherited) for task in listed]
 
 
 def with_definition(error: NotFound) -> NotFound:

@@ -29,7 +29,7 @@ from tessera.api.records import RecordMethods
 from tessera.api.results import QueueResults, ReceiptsAndLeases, results_of, with_values
 from tessera.api.schedules import ScheduleMethods
 from tessera.api.statistics import StatisticsMethods
-from tessera.api.task_arguments import CANCEL_REASON, task_fields, with_briefs, with_definition
+from tessera.api.task_arguments import CANCEL_REASON, batch_fields, task_fields, with_briefs, with_definition
 from tessera.api.triage import TriageMethods
 from tessera.api.typed_arguments import QueueSettings, TaskFields
 from tessera.core import limits
@@ -290,6 +290,7 @@ class Tessera(
 
         Pass the queue's name and the task's input: words, or a JSON object. Or pass `queue`, `kind` and
         `brief` (the input) by name. To make the call idempotent, pass a `task_id` or a `unique_key`.
+        Inside a task, the new one inherits its labels, unless you pass `labels={}`.
 
         Args:
             spec: The queue's name, or the fields below as a dict. Keyword arguments override the dict.
@@ -304,7 +305,7 @@ class Tessera(
                     "write-repo". Default: "read".
                 priority: Tasks with a higher priority are claimed first. From -1000 to 1000. Default: 0.
                 task_id: Your own id for the task; if the queue already has it, nothing changes.
-                depends_on: The ids of tasks that must end before this one starts. Up to 100.
+                depends_on: The specification's name for `after`. Up to 100.
                 delay_seconds: How long to wait before the task can be claimed. From 0 to 2592000 (30 days).
                     Default: 0.
                 cancel_after_seconds: Cancel the task if it has not ended after this long; 0 means never. From
@@ -322,13 +323,15 @@ class Tessera(
                     person is asked.
                 budget_tokens: The tokens that a durable task, its children and their retries may use before a
                     person is asked.
-                labels: Up to 8 fixed pairs, such as `{"tenant": "acme"}`. Children, retries and reruns
-                    inherit them.
+                labels: Up to 8 fixed pairs, such as `{"tenant": "acme"}`. Its retries and subtasks inherit
+                    them.
                 sender: The agent that waits for the result and does not claim the task. Shown as the label
                     `tessera:from`.
                 recipient: The only agent or program that may claim the task. Shown as the read-only label
                     `tessera:to`.
                 needs: The ids of tasks that must succeed before this one starts. Up to 100.
+                after: The ids of tasks that must end before this one starts, even if they fail. Up to 100.
+                layout: Set by `Task.enqueue`: the key order and time zones of a Python task's arguments.
 
         Returns:
             The id of the new task, or of the existing task with the same `task_id` or `unique_key`.
@@ -340,7 +343,7 @@ class Tessera(
         Example:
             store.enqueue("docs", "Summarise the Q3 report")
             fetch = store.enqueue(queue="docs", kind="fetch", brief={"page": 7})
-            store.enqueue(queue="docs", kind="index", brief={}, depends_on=[fetch])
+            store.enqueue(queue="docs", kind="index", brief={}, needs=[fetch])
         """
         keywords = fields if input is None else {**fields, "input": input}
         try:
@@ -364,7 +367,7 @@ class Tessera(
             InvalidRequest: The batch has the same `task_id` twice with different inputs.
         """
         try:
-            return self._call("enqueue_batch", tasks=with_briefs(tasks)).task_ids
+            return self._call("enqueue_batch", tasks=batch_fields(tasks)).task_ids
         except NotFound as error:
             raise with_definition(error) from None
 

@@ -49,6 +49,8 @@ class TaskFields(TypedDict, total=False):
     sender: str | None
     recipient: str | None
     needs: Sequence[str]
+    after: Sequence[str]
+    layout: str
 
 
 class ScheduleSettings(TypedDict, total=False):

@@ -26,7 +26,7 @@ from tessera.changes.names import (
 )
 from tessera.core.errors import InvalidState
 from tessera.core.names import CALL_KIND
-from tessera.core.task_addresses import recipient_of
+from tessera.core.task_addresses import recipient_of, shown_labels
 from tessera.queue.models import TaskView
 
 if TYPE_CHECKING:
@@ -172,11 +172,16 @@ class Round:
 
 
 def addressing(task: TaskView, output: dict[str, Any]) -> dict[str, Any]:
-    """Return the arguments of `enqueue` that keep a lead's task with its agent, and behind earlier tasks."""
+    """Return the arguments of `enqueue` that keep a task's labels, and a lead's task with its agent.
+
+    A lead's task also stays behind earlier tasks.
+    """
+    labels = shown_labels(task.labels or {})
     if not call_in(task.brief).has_lead:
-        return {}
+        return {"labels": labels}
     earlier = [] if task.state == "done" else task.depends_on
-    return {"recipient": output.get(AUTHOR) or recipient_of(task.labels), "depends_on": earlier}
+    recipient = output.get(AUTHOR) or recipient_of(task.labels)
+    return {"recipient": recipient, "depends_on": earlier, "labels": labels}
 
 
 def _fields(document: Any) -> dict[str, Any]:

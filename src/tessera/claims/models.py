@@ -190,6 +190,11 @@ class LiteTaskSpec(Model, frozen=True):
     depends_on: Dependencies = []
     """The ids of tasks that must end before this one starts."""
 
+    @property
+    def dependency_ids(self) -> tuple[str, ...]:
+        """The ids of the tasks that this one waits for."""
+        return tuple(self.depends_on)
+
 
 class _Attempt(Model, frozen=True):
     """The common fields of requests to claim a task."""

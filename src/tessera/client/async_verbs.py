@@ -15,6 +15,7 @@ from tessera.api.records import _split_ref
 from tessera.api.results import QueueResults, ReceiptsAndLeases, results_of, with_values
 from tessera.api.task_arguments import (
     CANCEL_REASON,
+    batch_fields,
     brief_or_input,
     task_fields,
     with_brief,
@@ -183,6 +184,7 @@ class AsyncVerbs:
 
         Pass the queue's name and the task's input: words, or a JSON object. Or pass `queue`, `kind` and
         `brief` (the input) by name. To make the call idempotent, pass a `task_id` or a `unique_key`.
+        Inside a task, the new one inherits its labels, unless you pass `labels={}`.
 
         Args:
             spec: The queue's name, or the fields below as a dict. Keyword arguments override the dict.
@@ -197,7 +199,7 @@ class AsyncVerbs:
                     "write-repo". Default: "read".
                 priority: Tasks with a higher priority are claimed first. From -1000 to 1000. Default: 0.
                 task_id: Your own id for the task; if the queue already has it, nothing changes.
-                depends_on: The ids of tasks that must end before this one starts. Up to 100.
+                depends_on: The specification's name for `after`. Up to 100.
                 delay_seconds: How long to wait before the task can be claimed. From 0 to 2592000 (30 days).
                     Default: 0.
                 cancel_after_seconds: Cancel the task if it has not ended after this long; 0 means never. From
@@ -215,13 +217,15 @@ class AsyncVerbs:
                     person is asked.
                 budget_tokens: The tokens that a durable task, its children and their retries may use before a
                     person is asked.
-                labels: Up to 8 fixed pairs, such as `{"tenant": "acme"}`. Children, retries and reruns
-                    inherit them.
+                labels: Up to 8 fixed pairs, such as `{"tenant": "acme"}`. Its retries and subtasks inherit
+                    them.
                 sender: The agent that waits for the result and does not claim the task. Shown as the label
                     `tessera:from`.
                 recipient: The only agent or program that may claim the task. Shown as the read-only label
                     `tessera:to`.
                 needs: The ids of tasks that must succeed before this one starts. Up to 100.
+                after: The ids of tasks that must end before this one starts, even if they fail. Up to 100.
+                layout: Set by `Task.enqueue`: the key order and time zones of a Python task's arguments.
 
         Returns:
             The id of the new task, or of the existing task with the same `task_id` or `unique_key`.
@@ -233,7 +237,7 @@ class AsyncVerbs:
         Example:
             await store.enqueue("docs", "Summarise the Q3 report")
             fetch = await store.enqueue(queue="docs", kind="fetch", brief={"page": 7})
-            await store.enqueue(queue="docs", kind="index", brief={}, depends_on=[fetch])
+            await store.enqueue(queue="docs", kind="index", brief={}, needs=[fetch])
         """
         keywords = fields if input is None else {**fields, "input": input}
         try:
@@ -257,7 +261,7 @@ class AsyncVerbs:
             InvalidRequest: The batch has the same `task_id` twice with different inputs.
         """
         try:
-            return (await self._call("enqueue_batch", tasks=with_briefs(tasks))).task_ids
+            return (await self._call("enqueue_batch", tasks=batch_fields(tasks))).task_ids
         except NotFound as error:
             raise with_definition(error) from None
 
@@ -1328,7 +1332,7 @@ class AsyncVerbs:
         Args:
             name: The schedule's name.
             **settings: Any of the following.
-                task: The task to enqueue, with the fields of `enqueue` except `task_id` and `depends_on`.
+                task: The task to enqueue, with the fields of `enqueue` except `task_id` and dependencies.
                     Omitted fields keep their values.
                 cron: A cron expression (minute hour day month weekday), such as "0 3 * * 1" for Mondays at
                     03:00.

@@ -12,6 +12,7 @@ DAY_SECONDS: Final = 86_400
 NEVER_US: Final = 2**62
 
 BRIEF_BYTES_MAX: Final = 1 << 20
+LAYOUT_CHARS_MAX: Final = 768 << 10  # with its brief, it must fit in D1's rows of 2 MB
 OUTPUT_BYTES_MAX: Final = 1 << 20
 INPUT_BYTES_MAX: Final = 1 << 20
 ERROR_BYTES_MAX: Final = 8 << 10

@@ -39,6 +39,7 @@ DOUBT_PREFIX: Final = "doubt:"  # starts the key of an internal step that warns 
 # Other strings lose U+0000 and U+FDD0 in a request. In a step's key, that could merge two different steps.
 STEP_KEY_PATTERN: Final = r"^[^\x00\uFDD0]{1,200}$(?!\n)"
 MEDIA_TYPE_PATTERN: Final = r"^[A-Za-z0-9][\x21\x23-\x2e\x30-\x39\x41-\x7e]{0,99}/[\x20-\x7e]{1,150}$(?!\n)"
+ASCII_PATTERN: Final = r"^[\x20-\x7f]*$(?!\n)"
 IDEMPOTENCY_KEY_PATTERN: Final = r"^[\x21-\x7e]{1,255}$(?!\n)"
 ENTITY_PATTERN: Final = r"^(?:0|[1-9][0-9]{0,17})(?:\.(?:0|[1-9][0-9]{0,17})){2}$(?!\n)"
 WORKSPACE_PATTERN: Final = r"^ws_[A-Za-z0-9][A-Za-z0-9_-]{0,63}$(?!\n)"
@@ -69,6 +70,7 @@ FORMS: Final = {
     SHA256_PATTERN: "a SHA-256 hash (64 lowercase hex digits)",
     STEP_KEY_PATTERN: "a key or name (1 to 200 characters, except U+0000 and U+FDD0)",
     MEDIA_TYPE_PATTERN: "a media type such as text/plain",
+    ASCII_PATTERN: "ASCII text without control characters",
     IDEMPOTENCY_KEY_PATTERN: "an idempotency key (1 to 255 visible ASCII characters)",
     WORKSPACE_PATTERN: "a workspace id (ws_, a letter or digit, then up to 63 letters, digits, _ or -)",
     AGENT_PATTERN: "an agent id (agt_, a letter or digit, then up to 63 letters, digits, _ or -)",

@@ -44,18 +44,19 @@ def without_mark(labels: Mapping[str, str]) -> dict[str, str]:
 
 
 def request_fields(task: Any) -> Any:
-    """Translate the commands' `depends_on` (must succeed) and `after` (must end) into a request's fields.
+    """Rename a task's `depends_on` to `needs`, which is its meaning in commands, files and `Task.options`.
 
-    The store calls them `needs` and `depends_on`. Invalid values are left for it to reject.
+    In a request, the specification lets it mean `after`. Invalid values are left for the store to reject.
     """
-    if not isinstance(task, dict) or not ("depends_on" in task or "after" in task):
+    if not isinstance(task, dict) or "depends_on" not in task:
         return task
     fields = dict(task)
-    if needed := fields.pop("depends_on", None):
-        also = fields.get("needs")
-        fields["needs"] = needed + also if isinstance(needed, list) and isinstance(also, list) else needed
-    if after := fields.pop("after", None):
-        fields["depends_on"] = after
+    needed = fields.pop("depends_on")
+    also = fields.get("needs")
+    if isinstance(needed, list | tuple) and isinstance(also, list | tuple):
+        fields["needs"] = [*also, *needed]
+    elif needed:
+        fields["needs"] = needed
     return fields
 
 

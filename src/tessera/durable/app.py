@@ -154,8 +154,8 @@ class App(BaseApp):
 
         Arguments and the result are stored as JSON and checked against the type annotations. Use JSON types,
         dataclasses, msgspec structs, Pydantic models, `TypedDict`, `NamedTuple`, enums, dates, `UUID`,
-        `Decimal`, `Path`, bytes, and containers and unions of these. A value that would not come back
-        unchanged is rejected. Arguments get sorted dict keys, and fixed offsets for time zones.
+        `Decimal`, `Path`, bytes, and containers and unions of these. The function receives the same
+        values as in a direct call, with their key order and time zones, or else the call is rejected.
 
         The task's input (its `brief`) is a JSON object that maps parameter names to arguments. An invalid
         input or result fails the task without a retry.

@@ -17,15 +17,17 @@ from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, Protocol, Self
 from msgspec.structs import replace
 
 from tessera import models
-from tessera.core import redaction
+from tessera.core import redaction, running_labels
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import Forbidden, IdempotencyConflict, NotFound, ScopeDenied
 from tessera.core.limits import TITLE_CHARS_MAX
 from tessera.core.text import label_text
 from tessera.durable import options
+from tessera.durable.arguments.encoding import TaskInput
 from tessera.durable.base_app import BaseApp
 from tessera.durable.costs.usage import idempotency_key
 from tessera.durable.declaration import Declaration
+from tessera.durable.errors import invalid_arguments
 from tessera.durable.handle import Handle, refuse_in_task
 from tessera.durable.options import CallOptions
 from tessera.durable.stored import results
@@ -49,6 +51,8 @@ _NOT_FOR_CHILDREN: Final = (
     "cancel_after",
     "unique_key",
     "unique_for",
+    "needs",
+    "after",
     "depends_on",
     "connection",
     *options.BUDGET_NAMES,
@@ -117,9 +121,13 @@ class BaseTask(Generic[P, R]):
                 task_id: Your own id. Reusing it with the same arguments returns the existing task.
                 title: A name for task lists. Derived from the arguments by default.
                 labels: Up to 8 pairs, such as `{"tenant": "acme"}`. All tasks that it starts inherit them.
+                    Inside a task, pass `{}` to enqueue shared work without that task's labels.
                 delay: How long to wait before the task can start, up to 30 days.
-                unique_key: Skip the enqueue while an unfinished task of this function has the same key.
-                depends_on: The ids of up to 100 tasks that must end first.
+                unique_key: Skip the enqueue while an unfinished task of this function has the same key
+                    and labels.
+                needs: The ids of up to 100 tasks that must succeed first.
+                after: The ids of up to 100 tasks that must end first, even if they fail.
+                depends_on: Another name for `needs`.
                 queue: The queue to use instead of the declared one.
                 priority: From -1,000 to 1,000. Higher priorities start first.
                 uses: The limits or resources that the task uses. They replace the declared ones, except that
@@ -171,8 +179,7 @@ class BaseTask(Generic[P, R]):
             With `connection`, a duplicate has its own id, which leads to the existing task.
 
         Raises:
-            InvalidValue: An argument does not match its annotation, or would be altered by storing it as
-                JSON.
+            InvalidValue: An argument does not match its annotation, or would reach the task changed.
             TypeError: An argument is missing or unknown.
             IdempotencyConflict: The `task_id` is taken by a task with a different function or arguments.
             TesseraError: The store rejected the task, for example because the arguments exceed 1 MiB.
@@ -191,8 +198,7 @@ class BaseTask(Generic[P, R]):
             A handle, which can be awaited for the result.
 
         Raises:
-            InvalidValue: An argument does not match its annotation, or would be altered by storing it as
-                JSON.
+            InvalidValue: An argument does not match its annotation, or would reach the task changed.
             IdempotencyConflict: The `task_id` is taken by a task with a different function or arguments.
         """
         spec = self._spec_of_call(args, kwargs)
@@ -294,16 +300,25 @@ class BaseTask(Generic[P, R]):
 
         Raises:
             InvalidValue: The arguments are not valid, or `Task.options` set `delay`, `cancel_after`,
-                `unique_key`, `unique_for`, `depends_on`, `connection` or a budget.
+                `unique_key`, `unique_for`, `needs`, `after`, `connection` or a budget.
         """
+        spec, refusal = self._child(args, kwargs)
+        if refusal is not None:
+            raise refusal
+        return spec
+
+    def _child(
+        self, args: tuple[Any, ...], kwargs: Mapping[str, Any]
+    ) -> tuple[dict[str, Any], InvalidValue | None]:
+        """Return a child's fields, and the `TaskInput.refusal` of its arguments."""
         if unsupported := [name for name in _NOT_FOR_CHILDREN if name in self._options]:
             raise InvalidValue("a child task cannot have this option").inside(unsupported[0])
         try:
-            brief = self._declaration.parameters.brief(args, kwargs)
+            encoded = self._declaration.parameters.encode(args, kwargs)
         except TypeError as error:
             raise InvalidValue(str(error).removeprefix(f"task {self.name}: ")).inside("arguments") from None
         fields = {name: self._fields[name] for name in _CHILD_FIELDS if name in self._fields}
-        return {"uses": [], **self._default_title(brief), **fields, "brief": brief}
+        return {"uses": [], **self._default_title(encoded.brief), **fields, **encoded.fields}, encoded.refusal
 
     def decode_result(self, data: Any) -> R:
         """Convert a stored output to the function's return type.
@@ -350,9 +365,14 @@ class BaseTask(Generic[P, R]):
         """
         if self._connection is not None:
             raise InvalidValue("open the transaction in a step, and call enqueue there").inside("connection")
-        spec = self._spec_of_call(args, kwargs, inherited)
+        task, kwargs = self._with_keyword_options(kwargs)
+        label_text.extended(inherited, task._fields.get("labels", {}))  # refuses another tenant
+        encoded = self._declaration.parameters.encode(args, kwargs)
+        spec = task._spec(encoded, args, kwargs, inherited)
 
         def enqueue(*identity: object) -> str:
+            if encoded.refusal is not None:
+                raise invalid_arguments(self.name, encoded.refusal)
             if "task_id" in spec:
                 return self._send_one(spec).task_id
             return self._send([{"task_id": f"t_{idempotency_key()}", **spec}])[0].task_id
@@ -360,17 +380,19 @@ class BaseTask(Generic[P, R]):
         # `enqueue` ignores these arguments. They identify the step, and `context.py` reads the second.
         return partial(enqueue, spec["brief"], spec.get("task_id"), spec.get("unique_key"))
 
-    def _spec_of_call(
-        self, args: tuple[Any, ...], kwargs: Mapping[str, Any], inherited: Mapping[str, str] | None = None
-    ) -> dict[str, Any]:
-        """Return a call's spec, after separating options such as `priority` from the function's arguments."""
-        option_names = (
-            kwargs.keys() & _KEYWORD_OPTIONS
-        ) - self._declaration.parameters.signature.parameters.keys()
-        task = self.options(**{name: kwargs[name] for name in option_names}) if option_names else self
-        if inherited:
-            task = task.options(labels=label_text.extended(inherited, task._fields.get("labels", {})))
-        return task._spec(args, {name: value for name, value in kwargs.items() if name not in option_names})
+    def _spec_of_call(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+        task, kwargs = self._with_keyword_options(kwargs)
+        encoded = self._declaration.parameters.encode(args, kwargs)
+        encoded.require_exact()
+        return task._spec(encoded, args, kwargs, running_labels.current())
+
+    def _with_keyword_options(self, kwargs: Mapping[str, Any]) -> tuple[Self, Mapping[str, Any]]:
+        """Separate options such as `priority` from the function's keyword arguments."""
+        names = (kwargs.keys() & _KEYWORD_OPTIONS) - self._declaration.parameters.signature.parameters.keys()
+        if not names:
+            return self, kwargs
+        task = self.options(**{name: kwargs[name] for name in names})
+        return task, {name: value for name, value in kwargs.items() if name not in names}
 
     def _insert(self, specs: list[dict[str, Any]]) -> list[Handle[R]]:
         task_ids = self._transaction(specs).enqueue(self._connection)
@@ -411,7 +433,7 @@ class BaseTask(Generic[P, R]):
         if kind != self.name:
             difference = f"as a call of {kind}, not {self.name}"
         elif labels != (spec.get("labels") or {}):
-            difference = "with other labels"
+            difference = "with other labels (inside a task, `labels={}` turns off their inheritance)"
         elif any(brief is None or parameters.are_same(brief, spec["brief"]) for brief in briefs):
             return
         else:
@@ -430,24 +452,36 @@ class BaseTask(Generic[P, R]):
         specs: list[dict[str, Any]] = []
         for item in items:
             try:
-                specs.append(self._spec((item,), {}))
+                specs.append(self._spec_of_call((item,), {}))
             except InvalidValue as error:
                 raise error.inside(len(specs)).inside("items") from None
         return specs
 
-    def _spec(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
-        brief = self._declaration.parameters.brief(args, kwargs)
-        spec = {**self._default_title(brief), **self._fields, "brief": brief}
-        if "unique_key" in self._options:
-            spec["unique_key"] = self._key(self._options["unique_key"])
-        elif unique := self._declaration.unique:
-            call = self._declaration.parameters.signature.bind(*args, **kwargs)
-            call.apply_defaults()
-            identity = unique(*call.args, **call.kwargs) if callable(unique) else call.arguments
-            spec["unique_key"] = self._key(identity)
-            if labels := spec.get("labels"):  # or else one tenant could get another's task
-                spec["unique_key"] = self._key([spec["unique_key"], label_text.encode(labels)])
+    def _spec(
+        self,
+        encoded: TaskInput,
+        args: tuple[Any, ...],
+        kwargs: Mapping[str, Any],
+        inherited: Mapping[str, str],
+    ) -> dict[str, Any]:
+        spec = {**self._default_title(encoded.brief), **self._fields, **encoded.fields}
+        if inherited:
+            spec["labels"] = running_labels.merged(inherited, spec.get("labels"))
+        key = self._unique_key(args, kwargs)
+        if key is not None:
+            labels = spec.get("labels")  # without them, one tenant could get another's task
+            spec["unique_key"] = self._key([key, label_text.encode(labels)]) if labels else key
         return spec
+
+    def _unique_key(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> str | None:
+        if "unique_key" in self._options:
+            return self._key(self._options["unique_key"])
+        unique = self._declaration.unique
+        if not unique:
+            return None
+        call = self._declaration.parameters.signature.bind(*args, **kwargs)
+        call.apply_defaults()
+        return self._key(unique(*call.args, **call.kwargs) if callable(unique) else call.arguments)
 
     def _key(self, value: object) -> str:
         """Build a `unique_key` from `value`, prefixed with the task's name to avoid collisions."""

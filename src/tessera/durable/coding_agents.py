@@ -358,8 +358,8 @@ class _TeamTask:
 
     _create_queue = None  # only a team creates its agents' queues
 
-    def child(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
-        return dict(self.spec)
+    def _child(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> tuple[dict[str, Any], None]:
+        return dict(self.spec), None
 
     def _arguments(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Any:
         return self.spec["brief"]

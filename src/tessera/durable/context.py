@@ -22,6 +22,7 @@ from typing import Any, Final, Literal, NoReturn, ParamSpec, Self, SupportsFloat
 import msgspec
 
 from tessera import models
+from tessera.core import task_addresses
 from tessera.core.documents.plain_json import InvalidValue, plain_json
 from tessera.core.errors import InvalidRequest, TaskFailed
 from tessera.core.limits import DETAIL_CHARS_MAX, RESOURCES_PER_TASK_MAX
@@ -29,7 +30,13 @@ from tessera.core.names import DEFAULT_MAILBOX, NAME_PATTERN, RESOURCE_PATTERN
 from tessera.durable.base_task import BaseTask, OneArgumentTask
 from tessera.durable.costs import usage
 from tessera.durable.costs.rate_limits import ExceptionClasses, exception_classes
-from tessera.durable.errors import ApprovalTimeout, ContinueAsNew, InvalidMessage, MessageTimeout
+from tessera.durable.errors import (
+    ApprovalTimeout,
+    ContinueAsNew,
+    InvalidMessage,
+    MessageTimeout,
+    invalid_arguments,
+)
 from tessera.durable.handle import Handle
 from tessera.durable.history import entries
 from tessera.durable.history.entries import Entry
@@ -326,9 +333,11 @@ class BaseContext:
         """
         self._refuse_in_step("continue as new")
         try:
-            raise ContinueAsNew(self._execution.policy.encode_arguments(args, kwargs))
+            encoded = self._execution.policy.encode_arguments(args, kwargs)
+            encoded.require_exact()
         except (InvalidValue, TypeError) as error:
-            raise Failed(f"invalid arguments for continue_as_new: {error}", retry=False) from error
+            raise invalid_arguments("continue_as_new", error) from error
+        raise ContinueAsNew(encoded.brief, encoded.layout)
 
     def _step(self, name: str, function: Callable[..., Any], args: Any, kwargs: Any) -> StepCall:
         if not callable(function):
@@ -352,9 +361,9 @@ class BaseContext:
     def _enqueue(self, task: BaseTask[..., Any], args: Any, kwargs: Any) -> StepCall:
         _check_task(task)
         try:
-            enqueue = task._enqueuer(args, kwargs, self.labels)
+            enqueue = task._enqueuer(args, kwargs, task_addresses.shown_labels(self.labels))
         except (InvalidValue, InvalidRequest, TypeError) as error:
-            raise Failed(f"invalid arguments for {task.name}: {error}", retry=False) from error
+            raise invalid_arguments(task.name, error) from error
         # `enqueue.args[1]` is the `task_id` that the caller has chosen, or None.
         inputs = Inputs.of_data([task._arguments(args, kwargs), enqueue.args[1]])
         return StepCall(self._calls, f"enqueue {task.name}", enqueue, self._options, inputs)
@@ -430,10 +439,12 @@ class BaseContext:
         """Return the wait for one child task per `(args, kwargs)` in `calls`."""
         _check_task(task)
         try:
-            specs = [task.child(args, kwargs) for args, kwargs in calls]
+            children = [task._child(args, kwargs) for args, kwargs in calls]
         except InvalidValue as error:
-            raise Failed(f"invalid arguments for {task.name}: {error}", retry=False) from error
+            raise invalid_arguments(task.name, error) from error
+        specs = [spec for spec, _ in children]
         wait = Children(task.name, specs, Inputs.of_data([task._arguments(*call) for call in calls]))
+        wait.refusal = next((refusal for _, refusal in children if refusal), None)
         wait.create_queue = task._create_queue
         return self._placed(wait, partial(self._calls.waits.family.name_as_legacy, wait))
 
@@ -475,7 +486,7 @@ def _resources(uses: Resources) -> tuple[str, ...]:
 
 
 def _check_task(task: object) -> None:
-    if not hasattr(task, "child"):  # the call of a coding agent is not a `BaseTask`
+    if not hasattr(task, "_child"):  # the call of a coding agent is not a `BaseTask`
         raise Failed(
             f"{task!r} is not a task; decorate it with @app.task, or run it with context.step", retry=False
         )

@@ -19,6 +19,8 @@ from tessera import models
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import InvalidRequest
 from tessera.durable import options
+from tessera.durable.arguments import encoding
+from tessera.durable.arguments.encoding import TaskInput
 from tessera.durable.costs.rate_limits import exception_classes
 from tessera.durable.history.replay import OnChange
 from tessera.durable.options import RETRIES_MAX, TaskOptions
@@ -189,26 +191,22 @@ class Parameters:
                 "of the module, outside `if TYPE_CHECKING`"
             ) from None
 
-    def brief(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
-        """Validate a call's arguments, and return them as a JSON object by parameter name."""
+    def encode(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> TaskInput:
+        """Validate a call's arguments, and return them as they are stored."""
         self.check()
         try:
             arguments = self.signature.bind(*args, **kwargs).arguments
         except TypeError as error:
             raise TypeError(f"task {self._name}: {error}") from None
-        return {
-            field.name: _encode_argument(field.name, arguments[field.name], field.shape)
-            for field in self._shapes[0].fields
-            if field.name in arguments
-        }
+        return encoding.encode(arguments, self._shapes[0])
 
-    def arguments(self, brief: Any) -> dict[str, Any]:
+    def arguments(self, brief: Any, layout: str | None = None) -> dict[str, Any]:
         """Convert `brief`, the task's JSON input, to the task function's arguments by name.
 
         Raise `InvalidValue` if the input does not match the function's signature.
         """
         self.check()
-        return values.decode(brief, self._shapes[0])
+        return encoding.decode(brief, layout, self._shapes[0])
 
     def schema(self) -> dict[str, Any]:
         """Return a JSON Schema of the task's input. A parameter whose type has no schema accepts anything."""
@@ -314,10 +312,3 @@ class Parameters:
                 "is not a task context"
             )
         return next(iter(context_names), None)
-
-
-def _encode_argument(name: str, value: object, shape: Shape) -> Any:
-    try:
-        return values.round_trip(value, shape)[0]
-    except InvalidValue as error:
-        raise error.inside(name) from None

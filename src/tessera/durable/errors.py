@@ -118,12 +118,18 @@ class Skipped(BaseException):
     """Makes a postponed clean-up call return None. It never reaches the task function."""
 
 
-class ContinueAsNew(BaseException):
-    """Raised by `context.continue_as_new`. `brief` has the function's new arguments."""
+def invalid_arguments(name: str, cause: Exception) -> Failed:
+    """Return the error that fails a task which has called `name` with arguments that cannot be stored."""
+    return Failed(f"invalid arguments for {name}: {cause}", retry=False)
 
-    def __init__(self, brief: dict[str, Any]) -> None:
+
+class ContinueAsNew(BaseException):
+    """Raised by `context.continue_as_new`. `brief` and `layout` have the function's new arguments."""
+
+    def __init__(self, brief: dict[str, Any], layout: str | None) -> None:
         super().__init__()
         self.brief = brief
+        self.layout = layout
 
 
 WORKER_EVENTS: Final = (Stopped, StaleLease, CodeChanged, *TRANSIENT_ERRORS)

@@ -16,6 +16,7 @@ from typing import Any, Final, Protocol, TypedDict
 import msgspec
 
 from tessera import models
+from tessera.core import needs
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BATCH_BYTES_MAX, RESOURCES_PER_TASK_MAX, SECOND_US, TASKS_PER_BATCH_MAX
@@ -42,6 +43,8 @@ _SAME_NAMES: Final = (
     "priority",
     "title",
     "effect_class",
+    "needs",
+    "after",
     "depends_on",
     "labels",
     *BUDGET_NAMES,
@@ -82,6 +85,8 @@ class CallOptions(CommonOptions, total=False):
     title: str
     delay: Duration
     unique_key: str
+    needs: Sequence[str]
+    after: Sequence[str]
     depends_on: Sequence[str]
     labels: Mapping[str, str]
     connection: Any
@@ -152,7 +157,7 @@ def spec_fields(options: Mapping[str, Any]) -> dict[str, Any]:
     fields |= {field: seconds(options[name]) for name, field in _DURATIONS.items() if name in options}
     for name in options.keys() & {"uses", "alone"}:
         fields[name] = resource_names(options[name])
-    return fields
+    return needs.request_fields(fields)
 
 
 def batches(specs: list[dict[str, Any]]) -> Iterator[list[dict[str, Any]]]:

@@ -1,8 +1,8 @@
 """The entry types of the export format. Each line of an export file is one entry.
 
 Readers reject unknown fields and entry types, so any change to the format must increment `FORMAT`. Give every
-new field a default, so that older files can still be read. A new field of a queue, a budget or `TaskFacts`
-needs no new format: it is exported only if it is set, and a release that lacks it rejects it by name.
+new field a default, so that older files can still be read. A new field of a queue, a budget or a task
+needs no new format if it is exported only when it is set: a release that lacks it rejects it by name.
 
 Format 1 covers only tasks, notes and records. Fields added in format 2 default to `UNSET`, which omits them
 from the file.
@@ -47,6 +47,7 @@ from tessera.core.names import SHA256_PATTERN
 from tessera.core.purposes import Subject
 from tessera.data.files.models import MediaType
 from tessera.queue.limits.models import BudgetScope, DefineBudget
+from tessera.queue.models import Layout
 from tessera.queue.schedules.models import Cron, Every, Missed, Overlap, Zone
 from tessera.queue.steps.models import (
     Amount,
@@ -143,6 +144,7 @@ class TaskEntry(Model, frozen=True, tag="task"):
     waits: TaskWaits | UnsetType = UNSET
     labels: Labels | UnsetType = UNSET
     unread_by: LabelValue | UnsetType = UNSET  # the task's sender, until it has read how the task ended
+    layout: Layout | UnsetType = UNSET
 
 
 class ResultEntry(Model, frozen=True, tag="result"):

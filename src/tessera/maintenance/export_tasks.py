@@ -117,6 +117,7 @@ class TaskPage:
             updated_at=rfc3339(row.updated_at),
             title=None if brief is None or title == titles.of_brief(brief.text) else title,
             traceparent=None if brief is None else brief.traceparent,
+            layout=(brief and brief.layout) or UNSET,
             parent_id=details.parent_id,
             depends_on=self._linked(row, _DEPENDENCY),
             requeued_from=details.requeued_from,

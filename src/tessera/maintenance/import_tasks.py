@@ -128,6 +128,7 @@ class Tasks:
             sha256=sha256,
             brief=brief,
             traceparent=entry.traceparent,
+            layout=entry.layout or None,
             title=title,
         )
         if entry.waits:

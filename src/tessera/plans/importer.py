@@ -22,7 +22,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
-from tessera.core import text_tasks
+from tessera.core import running_labels, text_tasks
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import PAGE_MAX
 from tessera.core.needs import request_fields
@@ -171,11 +171,12 @@ class Importer:
 
     def _requests(self, entries: Iterator[FileTask]) -> Iterator[FileTask]:
         """Yield each task with the fields that the store expects."""
+        inherited = running_labels.current()
         for entry in entries:
             task = entry.task
             if self.for_one_queue and isinstance(task, str) and task.strip():
                 task = {**self.defaults, **text_tasks.fields(task, self.defaults.get("labels"))}
-            task = request_fields(task)
+            task = running_labels.added_to(request_fields(task), inherited)
             yield entry if task is entry.task else entry._replace(task=task)
 
     def _plan(self, file: TaskFile) -> Plan:

@@ -1,7 +1,7 @@
 """The `enqueue` and `enqueue_batch` operations, which share one implementation.
 
 `plan` validates the request and builds the new tasks, and `add` inserts them. A task's *brief* is its input,
-and its *serial* is its row number. A task waits until those in its `depends_on` have ended. Those in its
+and its *serial* is its row number. A task waits until those in its `after` have ended. Those in its
 `needs` must also succeed: otherwise it is *parked*, and waits for a person's decision.
 """
 
@@ -41,7 +41,7 @@ from tessera.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
 ID_IN_USE: Final = "the task id is already in use: choose a different id"
-HIDDEN_DEPENDENCY: Final = "depends_on: the API key cannot access the queue of one of the dependencies"
+HIDDEN_DEPENDENCY: Final = "the API key cannot access the queue of one of the dependencies"
 _DERIVED_LABELS: Final = frozenset({task_addresses.SENDER, task_addresses.RECIPIENT, needs.LABEL})
 
 
@@ -110,8 +110,8 @@ class _BatchState:
         for spec in specs:
             if spec.task_id is not None:
                 named.add(spec.task_id)
-            if spec.depends_on or spec.needs:
-                named.update(spec.depends_on, spec.needs or ())
+            if spec.depends_on or spec.after or spec.needs:
+                named.update(spec.dependency_ids)
             if spec.unique_key is not None:
                 unique.append(spec)
         self.tasks = tasks.named(tx, named) if named else {}
@@ -273,7 +273,9 @@ def labels_of(spec: TaskSpec) -> dict[str, str]:
     if not (spec.sender or spec.recipient) and _DERIVED_LABELS.isdisjoint(spec.labels):
         return dict(spec.labels)
     labels = task_addresses.with_addresses(spec.labels, spec.sender or None, spec.recipient or None)
-    return labels if spec.depends_on else needs.without_mark(labels)  # they may be copied from a lease
+    return (
+        labels if spec.depends_on or spec.after else needs.without_mark(labels)
+    )  # they may be copied from a lease
 
 
 def _planned(
@@ -305,7 +307,7 @@ def _planned(
         holder = known.holders.get((queue.queue, spec.unique_key))
         if holder is not None and new_tasks.holds_key(holder, tx.now):
             return NamedTask(holder.serial, holder.task_id, queue.queue, holder.state, queue.name, None)
-    has_dependencies = spec.depends_on or spec.needs
+    has_dependencies = spec.depends_on or spec.after or spec.needs
     depends_on, pending_deps, needs_label = (
         _dependencies(caller, spec, known) if has_dependencies else ((), 0, None)
     )
@@ -321,6 +323,7 @@ def _planned(
         pending_deps=pending_deps,
         not_before=tx.now + int(spec.delay_seconds * SECOND_US) if spec.delay_seconds else None,
         traceparent=spec.traceparent and well_formed(spec.traceparent),
+        layout=spec.layout or None,
         cancel_at=_cancel_at(tx.now, spec) if spec.cancel_after_seconds else None,
         budget=runtime.new_id("b_") if spec.budget_usd or spec.budget_tokens else None,
         budget_usd=spec.budget_usd,
@@ -342,12 +345,19 @@ def _dependencies(
 ) -> tuple[tuple[str, ...], int, dict[str, str]]:
     """Return the ids of a new task's dependencies, how many are unfinished, and its label if it needs any."""
     needed = _states(caller, "needs", spec.needs or (), known)
-    states = _states(caller, "depends_on", spec.depends_on, known) | needed
-    only_awaited = sorted(states.keys() - needed.keys())
-    if needed and (len(only_awaited) > needs.OTHERS_MAX or len(states) > DEPENDENCIES_PER_TASK_MAX):
+    states = _states(caller, "depends_on", spec.depends_on, known)
+    states |= _states(caller, "after", spec.after or (), known)
+    states |= needed
+    if len(states) > DEPENDENCIES_PER_TASK_MAX:
         raise InvalidRequest(
-            f"needs: a task can have {DEPENDENCIES_PER_TASK_MAX} dependencies. If some must succeed, at most "
-            f"{needs.OTHERS_MAX} may only have to end: add a task that waits for those, and depend on it"
+            f"a task can have {DEPENDENCIES_PER_TASK_MAX} dependencies: add a task that waits for some of "
+            "them, and depend on it"
+        )
+    only_awaited = sorted(states.keys() - needed.keys())
+    if needed and len(only_awaited) > needs.OTHERS_MAX:
+        raise InvalidRequest(
+            f"needs: if some dependencies must succeed, at most {needs.OTHERS_MAX} may only have to end: "
+            "add a task that waits for those, and depend on it"
         )
     pending = sum(state not in ENDED for state in states.values())
     return tuple(states), pending, needs.mark(len(states), only_awaited) if needed else {}

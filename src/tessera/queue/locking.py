@@ -42,12 +42,12 @@ def _add_locks(locks: Locks, planner: Planner, operation: str, request: Any) -> 
         locks.ending |= ids
     locks.tasks |= ids
     for entry in entries:
-        locks.tasks.update(getattr(entry, "depends_on", ()), getattr(entry, "needs", None) or ())
+        locks.tasks.update(getattr(entry, "dependency_ids", ()))
 
 
 def _is_plain(spec: TaskSpec) -> bool:
     """Return True if a new task has no timer, and nothing that relates it to other tasks."""
-    is_related = spec.depends_on or spec.needs or spec.uses or spec.alone or spec.unique_key is not None
+    is_related = spec.dependency_ids or spec.uses or spec.alone or spec.unique_key is not None
     has_address = spec.sender or spec.recipient
     return not (is_related or has_address or spec.delay_seconds or spec.cancel_after_seconds)
 

@@ -56,6 +56,7 @@ BACKOFF_SECONDS_MAX: Final = 30 * DAY_SECONDS
 
 Line = Annotated[str, Meta(max_length=limits.PROGRESS_BYTES_MAX)]
 Fraction = Annotated[float, Meta(ge=0, le=1)]
+Layout = Annotated[str, Meta(max_length=limits.LAYOUT_CHARS_MAX, pattern=names.ASCII_PATTERN)]
 Title = Annotated[str, Meta(max_length=limits.TITLE_CHARS_MAX)]
 
 
@@ -363,7 +364,7 @@ class TaskSpec(Model, frozen=True):
     task_id: TaskId | None = None
     """Your own id for the task; if the queue already has it, nothing changes."""
     depends_on: Dependencies = []
-    """The ids of tasks that must end before this one starts."""
+    """The specification's name for `after`."""
     delay_seconds: Delay = 0
     """How long to wait before the task can be claimed."""
     cancel_after_seconds: Expiry = 0
@@ -387,13 +388,22 @@ class TaskSpec(Model, frozen=True):
     budget_tokens: BudgetTokens | None = None
     """The tokens that a durable task, its children and their retries may use before a person is asked."""
     labels: Labels = {}
-    """Up to 8 fixed pairs, such as `{"tenant": "acme"}`. Children, retries and reruns inherit them."""
+    """Up to 8 fixed pairs, such as `{"tenant": "acme"}`. Its retries and subtasks inherit them."""
     sender: LabelValue | UnsetType | None = UNSET
     """The agent that waits for the result and does not claim the task. Shown as the label `tessera:from`."""
     recipient: LabelValue | UnsetType | None = UNSET
     """The only agent or program that may claim the task. Shown as the read-only label `tessera:to`."""
     needs: Dependencies | UnsetType = UNSET
     """The ids of tasks that must succeed before this one starts."""
+    after: Dependencies | UnsetType = UNSET
+    """The ids of tasks that must end before this one starts, even if they fail."""
+    layout: Layout | UnsetType = UNSET
+    """Set by `Task.enqueue`: the key order and time zones of a Python task's arguments."""
+
+    @property
+    def dependency_ids(self) -> tuple[str, ...]:
+        """The ids of all tasks that this one waits for."""
+        return (*self.depends_on, *(self.after or ()), *(self.needs or ()))
 
 
 class TaskBatch(Model, frozen=True):
@@ -533,6 +543,8 @@ class TaskView(Answer, frozen=True):
     """When the task will be cancelled if it has not finished."""
     labels: dict[str, str] | UnsetType = UNSET
     """The task's labels, if it has any."""
+    layout: str | UnsetType = UNSET
+    """The key order and time zones of a Python task's arguments, if `brief` does not show them."""
 
 
 class Tasks(Listing, frozen=True):
@@ -779,6 +791,8 @@ class Lease(Answer, frozen=True):
     """True if the task may count against a budget. Call `start_step` before spending."""
     labels: dict[str, str] | UnsetType = UNSET
     """The task's labels, if it has any, except those that start with `tessera:`."""
+    layout: str | UnsetType = UNSET
+    """The key order and time zones of a Python task's arguments, if `brief` does not show them."""
 
 
 class Leases(Answer, frozen=True):
@@ -1015,6 +1029,8 @@ class Child(Model, frozen=True):
     alone: Resources | None = None
     labels: Labels = {}
     """Labels in addition to the parent's, which a child cannot change."""
+    layout: Layout | UnsetType = UNSET
+    """Set by `context.call`: the key order and time zones of a Python task's arguments."""
 
 
 class Split(Model, frozen=True):

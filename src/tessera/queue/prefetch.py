@@ -143,7 +143,7 @@ def _enqueue_reads(specs: Sequence[TaskSpec]) -> Iterator[Read]:
     for name, kind, effect in {(spec.queue, spec.kind, spec.effect_class) for spec in specs}:
         queue = Read("queue_named", (name,))
         yield from (queue, Read("lane_of", (ColumnOf(queue, "queue"), kind, EFFECT_RANK[effect])))
-    named = (id_ for spec in specs for id_ in (spec.task_id, *spec.depends_on, *(spec.needs or ())))
+    named = (id_ for spec in specs for id_ in (spec.task_id, *spec.dependency_ids))
     if ids := set(filter(None, named)):
         yield from (Read("tasks_named", (json_text(sorted(ids)),)), Read("removal_has_begun", ()))
 
@@ -321,7 +321,9 @@ def _briefs(rows: list[Any]) -> Iterator[tuple[Read, list[BriefRow]]]:
 
     Rows do not include large inputs. If any row lacks its input, nothing is cached.
     """
-    briefs = [BriefRow(row.serial, row.sha256, row.brief, row.traceparent) for row in rows if row.sha256]
+    briefs = [
+        BriefRow(row.serial, row.sha256, row.brief, row.traceparent, row.layout) for row in rows if row.sha256
+    ]
     if all(brief.brief is not None for brief in briefs):
         yield Read("briefs_of", (json_text([row.serial for row in rows]),)), briefs
         for brief in briefs:

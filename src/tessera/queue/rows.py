@@ -158,6 +158,7 @@ class ReadyRow(TaskRow, frozen=True):
     sha256: str | None
     brief: bytes | None
     traceparent: str | None
+    layout: str | None
 
 
 class HeldSuspect(Row, frozen=True):
@@ -264,12 +265,13 @@ class ListedTask(Row, frozen=True):
 
 
 class BriefRow(Row, frozen=True):
-    """A task's brief (its input) as bytes, with the stored hash and the task's trace context."""
+    """A task's brief (its input) as bytes, with the stored hash, its trace context and its layout."""
 
     serial: int
     sha256: str
     brief: bytes
     traceparent: str | None
+    layout: str | None
 
 
 class BriefHash(Row, frozen=True):

@@ -184,6 +184,7 @@ def _child(
         parent=parent.serial,
         depth=parent.depth + 1,
         traceparent=trace,
+        layout=child.layout or None,
         budget=parent.budget,
     )
 

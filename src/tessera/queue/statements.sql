@@ -443,19 +443,19 @@ select task_id as value from tasks where serial = :serial;
 -- name: brief_of
 -- row: BriefRow
 -- Get a task's brief, hash and trace context. Returns bytes, because a corrupt brief may not be valid UTF-8.
-select serial, sha256, cast(brief as blob) as brief, traceparent from briefs where serial = :serial;
+select serial, sha256, cast(brief as blob) as brief, traceparent, layout from briefs where serial = :serial;
 
 -- name: brief_before_edits
 -- row: BriefRow
 -- Get the brief that a task had before it was first edited, if it was.
-select e.serial, e.sha256, cast(e.brief as blob) as brief, b.traceparent
+select e.serial, e.sha256, cast(e.brief as blob) as brief, b.traceparent, b.layout
 from task_edits e join briefs b on b.serial = e.serial
 where e.serial = :serial and e.brief is not null order by e.edit limit 1;
 
 -- name: briefs_of
 -- row: BriefRow
 -- Get the briefs of the tasks in `serials` (a JSON array), as bytes.
-select serial, sha256, cast(brief as blob) as brief, traceparent
+select serial, sha256, cast(brief as blob) as brief, traceparent, layout
 from briefs where serial in (select value from json_each(:serials));
 
 -- name: brief_hash_of
@@ -483,8 +483,8 @@ values ((select value + 1 from meta where name = 'last_serial' and value >= coal
 -- name: insert_brief
 -- rows: as arrays
 -- Insert a task's brief, which is stored apart from the frequently updated task row.
-insert into briefs (serial, sha256, brief, traceparent, title)
-select t.serial, :sha256, :brief, :traceparent, :title
+insert into briefs (serial, sha256, brief, traceparent, layout, title)
+select t.serial, :sha256, :brief, :traceparent, :layout, :title
 from given_rows j cross join tasks t where t.task_id = :task_id;
 
 -- name: traceparent_of

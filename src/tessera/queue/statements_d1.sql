@@ -74,7 +74,8 @@ from given_rows j order by j.key;
 -- The next ready tasks of a queue. A brief is included unless it could make the result too large.
 select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null as claimed_at,
   null as expires_at, null as hard_expires_at, b.sha256,
-  case when octet_length(b.brief) * :limit <= 4194304 then b.brief end as brief, b.traceparent
+  case when (octet_length(b.brief) + coalesce(octet_length(b.layout), 0)) * :limit <= 4194304 then b.brief end as brief,
+  b.traceparent, case when octet_length(b.layout) * :limit <= 4194304 then b.layout end as layout
 from tasks t cross join lanes l on l.lane = t.lane left join briefs b on b.serial = t.serial
 where t.queue = :queue and t.state = 0 and t.due is null and t.uses is null
 order by t.priority desc, t.created_at, t.task_id limit :limit;
@@ -84,7 +85,8 @@ order by t.priority desc, t.created_at, t.task_id limit :limit;
 -- The next ready tasks of the given lanes: the first of each lane, merged in claim order.
 select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null as claimed_at,
   null as expires_at, null as hard_expires_at, b.sha256,
-  case when octet_length(b.brief) * :limit <= 4194304 then b.brief end as brief, b.traceparent
+  case when (octet_length(b.brief) + coalesce(octet_length(b.layout), 0)) * :limit <= 4194304 then b.brief end as brief,
+  b.traceparent, case when octet_length(b.layout) * :limit <= 4194304 then b.layout end as layout
 from json_each(:lanes) j
   cross join tasks t on t.serial in (
     select serial from tasks where lane = j.value and state = 0 and due is null and uses is null

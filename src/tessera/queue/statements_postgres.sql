@@ -47,10 +47,10 @@ select 1 / (count(*) = cardinality(:task_id::text[]))::int as all_of_them from c
 -- rows: as arrays
 -- Insert a task's brief, which is stored apart from the frequently updated task row.
 with changed as (
-  insert into briefs (serial, sha256, brief, traceparent, title)
-  select t.serial, v.sha256, v.brief, v.traceparent, v.title
-  from unnest(:sha256::text[], :brief::text[], :task_id::text[], :traceparent::text[], :title::text[])
-    v (sha256, brief, task_id, traceparent, title)
+  insert into briefs (serial, sha256, brief, traceparent, layout, title)
+  select t.serial, v.sha256, v.brief, v.traceparent, v.layout, v.title
+  from unnest(:sha256::text[], :brief::text[], :task_id::text[], :traceparent::text[], :layout::text[], :title::text[])
+    v (sha256, brief, task_id, traceparent, layout, title)
     join tasks t on t.task_id = v.task_id collate "C"
   returning 1)
 select 1 / (count(*) = cardinality(:task_id::text[]))::int as all_of_them from changed;
@@ -221,7 +221,7 @@ from json_array_elements_text(cast(:serials as json)) j (value) join lateral (
 -- name: briefs_of
 -- row: BriefRow
 -- Get the briefs of the tasks in `serials` (a JSON array), as bytes.
-select b.serial, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent
+select b.serial, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent, b.layout
 from json_array_elements_text(cast(:serials as json)) j (value) join briefs b on b.serial = j.value::bigint;
 
 -- name: brief_hashes_of
@@ -240,7 +240,7 @@ select d.serial, t.serial from json_array_elements_text(cast(:dependencies as js
 -- row: ReadyRow
 -- Get a queue's next ready tasks that use no resources, by priority, then age, then id. Skips locked tasks, and
 -- includes briefs to save a round trip. With a plain join, a small store's statistics would start at all the lanes.
-select r.*, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent
+select r.*, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent, b.layout
 from (
   select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null::bigint as claimed_at,
     null::bigint as expires_at, null::bigint as hard_expires_at
@@ -258,7 +258,7 @@ order by r.priority desc, r.created_at, r.task_id;
 -- A single lane needs no merge. Lateral joins keep the order, whatever the statistics say. With `lane =` instead of
 -- `between`, statistics from an empty queue would make the planner sort the whole backlog from `tasks_in_lane`.
 -- So would those of a small store, without a limit on the single lane.
-select r.*, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent
+select r.*, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent, b.layout
 from (
   select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null::bigint as claimed_at,
     null::bigint as expires_at, null::bigint as hard_expires_at

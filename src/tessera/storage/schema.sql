@@ -1,4 +1,4 @@
--- Version 53 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
+-- Version 54 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
 -- Times are integer microseconds since the Unix epoch. States, effects, wait reasons and event types are
 -- indexes into the tuples in states.py and names.py. A task's `serial` is internal, unlike its `task_id`.
 
@@ -146,7 +146,9 @@ create table briefs (
   brief text not null,
   -- The trace context of the enqueue, propagated for the task's lifetime.
   traceparent text,
-  title text
+  title text,
+  -- What the canonical JSON of a Python task's arguments loses, such as the order of keys.
+  layout text
 ) strict;
 
 create table task_deps (

@@ -1,4 +1,4 @@
--- Version 53 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
+-- Version 54 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
 -- Tables and columns match `schema.sql`, which explains more of them, except where noted.
 -- There are no foreign keys: operations check references, and `tessera verify` audits them.
 
@@ -150,7 +150,9 @@ create table briefs (
   brief text not null,
   -- The trace context of the enqueue, propagated for the task's lifetime.
   traceparent text,
-  title text
+  title text,
+  -- What the canonical JSON of a Python task's arguments loses, such as the order of keys.
+  layout text
 );
 
 create table task_deps (

@@ -29,6 +29,7 @@ from msgspec import Struct
 
 from tessera.client import AsyncTessera
 from tessera.client.retries import ServiceTooOld
+from tessera.core import running_labels
 from tessera.core.errors import TesseraError
 from tessera.core.limits import (
     ANNOUNCE_SECONDS,
@@ -509,6 +510,7 @@ class WorkerRun:
         store = self._store
         if self._settings.survives_pauses:
             store = Tessera(ReclaimingTransport(store.door, held))
+        running_labels.of_handler.set(lease.labels or {})
         with _in_trace(lease) as span:
             attempt = Attempt(store, held, slot)
             self._attempts[attempt] = None

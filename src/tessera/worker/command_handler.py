@@ -23,7 +23,7 @@ import msgspec
 
 from tessera.agent_programs import program_of
 from tessera.api.prompt_sections import indented, section
-from tessera.core import text_tasks
+from tessera.core import running_labels, text_tasks
 from tessera.core.account_errors import AccountError
 from tessera.core.errors import InvalidRequest, NotFound, StaleLease, TesseraError
 from tessera.core.limits import PAGE_MAX, QUESTIONS_WITH_LEASE_MAX, TRANSCRIPT_ENTRY_BYTES_MAX
@@ -314,6 +314,7 @@ def lease_environment(lease: Lease) -> dict[str, str]:
         "TESSERA_KIND": lease.kind,
         "TESSERA_WORKER": lease.worker,
         "TESSERA_ATTEMPT": str(lease.attempts),
+        running_labels.VARIABLE: running_labels.text_of(lease.labels or {}),
     }
 
 

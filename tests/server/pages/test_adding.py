@@ -42,6 +42,17 @@ def test_a_form_adds_one_task_however_often_it_is_sent(service, queue, ui_client
     assert len(tasks_in(service, queue)) == 2
 
 
+def test_a_task_can_wait_for_others(service, queue, ui_client):
+    ui = ui_client(service.key(queues=[queue]))
+    with tessera.open(service.store) as store:
+        earlier = store.enqueue(queue, "Back up")
+        ui.send(ADD, ADD, queue=queue, text="Purge", needs=earlier)
+        ui.send(ADD, ADD, queue=queue, text="Tidy", after=f" {earlier}, ")
+        assert [task.state for task in tasks_in(service, queue)] == ["ready", "waiting", "waiting"]
+        store.cancel(earlier)
+    assert [task.state for task in tasks_in(service, queue)] == ["cancelled", "waiting", "ready"]
+
+
 @pytest.mark.parametrize(
     "grant",
     [{"scopes": ["view"]}, {"kinds": ["other"]}, {"effect_classes": ["write-repo"]}, {"queues": ["absent"]}],

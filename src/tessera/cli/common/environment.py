@@ -26,6 +26,8 @@ FOR_TASKS: Final = {
     "KIND": "The task's kind.",
     "WORKER": "The worker's name.",
     "ATTEMPT": "The number of the attempt, starting at 1.",
+    "LABELS": "The task's labels, such as tenant=acme,user=7. Tasks that the command enqueues inherit them, "
+    "unless it empties this variable.",
     "LEASE_FILE": "A file with the lease as JSON. It is updated when the lease is renewed.",
 }
 FOR_WORKTREES: Final = {

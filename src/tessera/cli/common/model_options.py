@@ -66,7 +66,7 @@ TASK_HELP: Final = {
     "effect_class": "The task's allowed side effects. Default: read.",
     "priority": "Tasks with a higher priority are claimed first. From -1000 to 1000. Default: 0.",
     "task_id": "Your own id for the task; if the queue already has it, nothing changes.",
-    "depends_on": "The ids of tasks that must end before this one starts. Repeatable.",
+    "depends_on": "The specification's name for after. Repeatable.",
     "delay_seconds": "How long to wait before the task can be claimed. From 0 to 2592000 (30 "
     "days). Default: 0.",
     "cancel_after_seconds": "Cancel the task if it has not ended after this long; 0 means never. From 0 "
@@ -87,10 +87,12 @@ TASK_HELP: Final = {
     "sender": "The agent that waits for the result and does not claim the task.",
     "recipient": "The only agent or program that may claim the task.",
     "needs": "The ids of tasks that must succeed before this one starts. Repeatable.",
+    "after": "The ids of tasks that must end before this one starts, even if they fail. Repeatable.",
+    "layout": "Set by Task.enqueue: the key order and time zones of a Python task's arguments.",
 }
 SCHEDULE_HELP: Final = {
     "name": "The name.",
-    "task": "The task to enqueue, with the fields of enqueue except task_id and depends_on.",
+    "task": "The task to enqueue, with the fields of enqueue except task_id and dependencies.",
     "cron": 'A cron expression (minute hour day month weekday), such as "0 3 * * 1" for Mondays at 03:00.',
     "timezone": "The time zone of the cron expression, such as Europe/Berlin. Default: UTC.",
     "every_seconds": "A fixed interval, instead of cron. From 1 to 31622400 (366 days).",

@@ -17,6 +17,7 @@ from functools import cache, partial
 from typing import TYPE_CHECKING, Any, Final
 
 import tessera
+from tessera.core import running_labels
 from tessera.core.errors import TesseraError
 from tessera.core.locations.git_layout import is_agents_process
 from tessera.core.locations.store_urls import is_service
@@ -100,6 +101,12 @@ async def _serve(launch: Launch, held: bool) -> None:
             await store.close()
 
 
+def _with_labels(tool: Tool, arguments: dict[str, Any]) -> Any:
+    """Let a task that an agent enqueues inherit the labels of the task for which the agent was started."""
+    is_enqueue = tool.row.name == "enqueue"
+    return running_labels.added_to(arguments, running_labels.current()) if is_enqueue else arguments
+
+
 class _Service:
     """A backend that sends tool calls to a Tessera service.
 
@@ -111,7 +118,7 @@ class _Service:
 
     async def call(self, tool: Tool, arguments: dict[str, Any]) -> Any:
         """Send the tool's operation to the service."""
-        _, document = tool.ask(arguments)
+        _, document = tool.ask(_with_labels(tool, arguments))
         return await self._client.door.call(tool.row.name, document)
 
     async def close(self) -> None:
@@ -144,7 +151,7 @@ class _Local:
         clock = asyncio.get_running_loop().time
         until = clock() + long_polling.seconds(tool.ask(arguments)[0])
         without_wait = {name: value for name, value in arguments.items() if name not in long_polling.FIELDS}
-        _, document = tool.ask(without_wait)
+        _, document = tool.ask(_with_labels(tool, without_wait))
         while True:
             response = await self._call_once(tool.row.name, document)
             if long_polling.ends_wait(response) or clock() >= until:

@@ -64,13 +64,13 @@ def enqueue_batch(
     A task's fields (see `tessera enqueue --help`):
       required   queue, kind, brief (the task's input)
       optional   effect_class (allowed side effects), priority, task_id,
-                 depends_on, after, delay_seconds, traceparent
+                 needs, after, delay_seconds, traceparent
       JSON only  title, unique_key, uses (a list of resources),
                  alone (a list of locks), cancel_after_seconds, labels
 
-    In a sheet, all other columns become the brief. To wait for an earlier task, put its task_id in depends_on
-    if it must succeed, or in after if it only has to end. The column after needs a task_id or depends_on
-    column beside it.
+    In a sheet, all other columns become the brief. To wait for an earlier task, put its task_id in needs if
+    it must succeed, or in after if it only has to end. These two count only if there is a task_id column. A
+    column depends_on is the same as needs.
 
     --queue, --kind and --effect set defaults. With any of these options, a JSON object may omit `brief`. The
     brief is then built from all keys except the required and optional fields above.

@@ -31,7 +31,7 @@ from tessera.cli.tasks.waiting_hints import (
     hint_at_kind,
     hint_at_recipient,
 )
-from tessera.core import needs, text_tasks
+from tessera.core import running_labels, text_tasks
 from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFound
 from tessera.core.names import NAME_PATTERN
 from tessera.core.task_addresses import RECIPIENT
@@ -39,7 +39,7 @@ from tessera.core.task_addresses import RECIPIENT
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
-_ONLY_FOR_ONE_TASK: Final = ("brief", "task_id", "depends_on", "after", "unique_key")
+_ONLY_FOR_ONE_TASK: Final = ("brief", "task_id", "needs", "after", "unique_key")
 _EXAMPLE_WORDS: Final = "Summarise the Q3 report"
 _MEANT_AS_JSON: Final = r'\s*\{\s*["}]|@\S+\.json$'
 _EXAMPLE_JSON: Final = '{"text": "hello"}'
@@ -112,7 +112,9 @@ def _refuse_options(names: Collection[str], problem: str) -> None:
 @click.option("--effect", "effect_class", type=options.EFFECT, help=TASK_HELP["effect_class"])
 @click.option("--priority", type=options.Priority(), help=f"{options.Priority.HELP} Default: 0.")
 @click.option(
+    "--needs",
     "--depends-on",
+    "needs",
     multiple=True,
     metavar="ID",
     type=options.TASK_ID,
@@ -210,8 +212,8 @@ def enqueue(
         task_ids = adding.task_ids
     if reading.dry_run:
         return
-    if "depends_on" in fields:
-        hint_at_failure(store, fields["depends_on"])
+    if "needs" in fields:
+        hint_at_failure(store, fields["needs"])
     if fields["kind"] != text_tasks.DEFAULT_KIND and not (wait or is_addressed):
         hint_at_kind(store, fields["queue"], fields["kind"])
     if is_addressed:
@@ -241,7 +243,7 @@ def _add(store: Tessera, fields: dict[str, Any], *, creates_queue: bool) -> str:
     if isinstance(words := fields.get("brief"), str):
         meant = command_lines.with_arguments(fields["queue"], words, "--kind", fields["kind"])
         raise InvalidRequest(f"brief: JSON input must be an object.\nFor a task in words: {meant}")
-    request = strict_json(needs.request_fields(fields))
+    request = strict_json(running_labels.added_to(fields, running_labels.current()))
     try:
         result = store.door.call("enqueue", request)
     except NotFound:
@@ -262,7 +264,7 @@ def _require_same(store: Tessera, fields: dict[str, Any], *, has_other_input: bo
     difference = "a different input" if has_other_input else None
     with suppress(Forbidden, NotFound):  # the API key may not read it, or retention has removed it
         task = store.task(task_id)
-        dependencies = (*fields.get("depends_on", ()), *fields.get("after", ()))
+        dependencies = (*fields.get("needs", ()), *fields.get("after", ()))
         if task.kind != fields["kind"]:
             difference = f"the kind {task.kind}"
         elif dependencies and not _current(store, dependencies) <= _current(store, task.depends_on):

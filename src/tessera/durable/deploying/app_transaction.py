@@ -107,7 +107,7 @@ class AppTransaction:
     def _wanted(self, spec: TaskSpec) -> Lookup:
         """Return which facts must be read to enqueue a task."""
         packed_ids = {
-            task_id: packed(task_id).hex() for task_id in (spec.task_id, *spec.depends_on) if task_id
+            task_id: packed(task_id).hex() for task_id in (spec.task_id, *spec.dependency_ids) if task_id
         }
         signatures = APP_SIGNATURES, self._task.schedule_name
         return Lookup(spec.queue, spec.task_id, packed_ids, self._connection.key_sha256, signatures)

@@ -170,7 +170,7 @@ class DryRun:
             return _Finding("unknown_task", f"the app has no task named {view.kind}")
         if not self._store.steps(view.task_id, limit=1).steps:
             try:
-                task.parameters.arguments(view.brief)
+                task.parameters.arguments(view.brief, view.layout or None)
             except InvalidValue as error:
                 return _Finding("invalid_input", f"invalid arguments for {task.name}: {error}")
             return None

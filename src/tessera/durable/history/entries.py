@@ -223,11 +223,12 @@ class Cancelled(Event):
 
 
 class Continued(Event):
-    """The history starts again. The output has the function's new arguments."""
+    """The history starts again. The output has the function's new arguments, and `layout` the rest."""
 
     scope: str
     generation: int
     received: dict[str, int] = {}
+    layout: str | None = None
 
 
 class Emitted(Event):

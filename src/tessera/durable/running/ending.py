@@ -397,7 +397,7 @@ async def _continue(calls: Dispatcher, request: ContinueAsNew) -> None:
     if calls.waits.has_changes:
         await calls.waits.update()
     generation = history.generation + 1
-    event = Continued(digest(journal.scope, generation), generation, history.received)
+    event = Continued(digest(journal.scope, generation), generation, history.received, request.layout)
     history.append(event, output=request.brief, key=f"{CONTINUED}{generation:012}")
 
 

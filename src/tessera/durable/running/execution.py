@@ -19,6 +19,7 @@ from typing import Any, Final, NoReturn, Protocol, TypeVar
 from tessera.core.errors import StaleLease
 from tessera.core.limits import SECOND_US
 from tessera.core.timestamps import instant_us
+from tessera.durable.arguments.encoding import TaskInput
 from tessera.durable.costs.rate_limits import leaves
 from tessera.durable.costs.responses import ChargedResponses
 from tessera.durable.costs.usage import running_step
@@ -61,7 +62,7 @@ class Policy:
     on_change: OnChange = "fail"
     will_retry: Callable[[BaseException, float], bool] = lambda error, failures: getattr(error, "retry", True)
     function: Callable[..., Any] | None = None
-    encode_arguments: Callable[[Any, Any], dict[str, Any]] = lambda args, kwargs: dict(kwargs)
+    encode_arguments: Callable[[Any, Any], TaskInput] = lambda args, kwargs: TaskInput(dict(kwargs))
     takes_context: bool = True
     is_dry_run: bool = False
     budget: Mapping[str, Any] = field(default_factory=dict)

@@ -29,7 +29,7 @@ from tessera.durable.costs.rate_limits import Limit, after_repeats, leaves, rele
 from tessera.durable.declaration import Declaration
 from tessera.durable.deploying.signatures import Signature, UnfamiliarInput
 from tessera.durable.errors import ApprovalTimeout, MessageTimeout
-from tessera.durable.history.entries import RESULT
+from tessera.durable.history.entries import RESULT, Continued
 from tessera.durable.history.journal import Journal
 from tessera.durable.history.log import History
 from tessera.durable.running.await_guard import report_missed_calls
@@ -83,7 +83,7 @@ class TaskHandler:
             task.on_change,
             will_retry,
             task.function,
-            parameters.brief,
+            parameters.encode,
             parameters.takes_context,
             budget=task.budget,
             records_inputs=task.records_inputs,
@@ -97,9 +97,14 @@ class TaskHandler:
         continuation = context._execution.history.continuation
         test = interceptor.get()
         call = self._task.parameters.call if test is None else partial(test.call_task, self._task)
-        brief = _copy(context.lease.brief) if continuation is None else continuation.output
+        if continuation is not None and isinstance(continuation.event, Continued):
+            brief = continuation.output
+            layout = continuation.event.layout
+        else:
+            brief = _copy(context.lease.brief)
+            layout = context.lease.layout or None
         try:
-            arguments = self._task.parameters.arguments(brief)
+            arguments = self._task.parameters.arguments(brief, layout)
         except InvalidValue as error:
             if may_leave:
                 context._execution.interrupt(UnfamiliarInput(error))

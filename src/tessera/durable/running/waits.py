@@ -14,6 +14,7 @@ from tessera import models
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.limits import SECOND_US
 from tessera.core.timestamps import instant_us
+from tessera.durable.errors import invalid_arguments
 from tessera.durable.history import entries
 from tessera.durable.history.calls import Call
 from tessera.durable.history.log import History, Record
@@ -149,6 +150,7 @@ class Children(Wait):
 
     Attributes:
         specs: The children's fields, as for `update_waits`.
+        refusal: Why a child would not receive the same arguments, if so.
         create_queue: Creates the children's queue in a store, if it is missing.
         ids: The children's ids, once they are known.
         is_created: True if the children are believed to exist in the store.
@@ -159,6 +161,7 @@ class Children(Wait):
     def __init__(self, name: str, specs: list[dict[str, Any]], inputs: Inputs) -> None:
         super().__init__("children", name, inputs)
         self.specs = specs
+        self.refusal: InvalidValue | None = None
         self.create_queue: Callable[[Tessera], None] | None = None
         self.ids: list[str] = []
         self.is_created = self.was_sent = False
@@ -173,6 +176,12 @@ class Children(Wait):
             record.end.output = [self.legacy_outcomes.get(child_id) for child_id in self.ids]
             record.end = record.end if all(record.end.output) else None
         return super().adopt(record, history)
+
+    def record_start(self, execution: Execution) -> None:
+        """Record that the wait has started, or fail the task if the children must not be created."""
+        if self.refusal is not None:
+            execution.interrupt(invalid_arguments(self.name, self.refusal))
+        super().record_start(execution)
 
     def describe_inputs(self) -> str | None:
         """Return the input of an only child for people to read."""

@@ -3,13 +3,8 @@
 A value that silently comes back changed would make a replay differ from the first run. Every value is
 therefore decoded again as soon as it is encoded, and rejected unless the copy equals the original.
 
-The copy may differ only in these ways:
-
-- A tuple becomes a list, unless it is annotated as a tuple.
-- A subclass of a plain type, such as dict, becomes that plain type.
-- A time zone becomes a fixed offset.
-- Pydantic treats every field as explicitly set.
-- Dict keys in a task's input are sorted.
+The copy may still have other key orders, zones and built-in containers. A task's arguments get those back
+from `arguments/`, and a result from `stored/`.
 """
 
 from __future__ import annotations
@@ -118,16 +113,42 @@ def fingerprint(value: object) -> tuple[str, list[object]]:
     return hashlib.sha256(text).hexdigest(), opaque
 
 
+def is_same_json(value: object, copy: object) -> bool:
+    """Return True if two values consist only of JSON's types, and even their keys have the same order."""
+    try:
+        is_same_text = msgspec.json.encode(value) == msgspec.json.encode(copy)
+    except (TypeError, ValueError, RecursionError):
+        return False
+    return is_same_text and _is_json(value) and _is_json(copy) and value == copy
+
+
+def equals(value: Any, copy: Any) -> bool:
+    """Return True if a value without members equals its copy."""
+    # Equal times can have different offsets, and NaN is a decimal that does not equal itself.
+    return _equals(value, copy) or repr(value) == repr(copy)
+
+
+def without_type_arguments(kind: type) -> type:
+    """Return the class `Box` for Pydantic's class `Box[int]`, and any other class unchanged."""
+    generic = getattr(kind, "__pydantic_generic_metadata__", None)
+    return (generic and generic["origin"]) or kind
+
+
 def _copy_if_json(value: object) -> Any:
-    """Return a copy of a value that consists only of JSON's types, or None. No Python code visits items."""
+    """Return a copy of a value that consists only of JSON's types, or None."""
     try:
         copy = msgspec.json.decode(msgspec.json.encode(value))
-        level = [value]
     except (TypeError, ValueError, RecursionError):
         return None
+    return copy if _is_json(value) and copy == value else None
+
+
+def _is_json(value: object) -> bool:
+    """Return True if a value without cycles has only JSON's types. No Python code visits its items."""
+    level = [value]
     while level and set(map(type, level)) <= _JSON_TYPES:
         level = gc.get_referents(*level)
-    return None if level or copy != value else copy
+    return not level
 
 
 def _shape(hint: Any) -> Shape:
@@ -162,8 +183,7 @@ def _compare(value: Any, copy: Any) -> None:
         )
     members = _members(value)
     if members is None:
-        # Equal times can have different offsets, and NaN is a decimal that does not equal itself.
-        if not _equals(value, copy) and repr(value) != repr(copy):
+        if not equals(value, copy):
             raise InvalidValue(
                 "the value would come back changed after being stored as JSON. Check its type annotation, "
                 "and any validators or serializers that modify it"
@@ -204,8 +224,7 @@ def _family(value: object) -> type:
     for family, members in ((str, str), (float, int | float), (dict, Mapping), (set, Set)):
         if isinstance(value, members) and not isinstance(value, Enum):
             return family
-    generic = getattr(kind, "__pydantic_generic_metadata__", None)
-    return (generic and generic["origin"]) or (bytes if kind is bytearray else kind)
+    return bytes if kind is bytearray else without_type_arguments(kind)
 
 
 def _members(value: Any) -> Mapping[Any, Any] | None:

@@ -212,8 +212,8 @@ class Table:
 
 
 def fields_among(names: Set[str]) -> frozenset[str]:
-    """Return the task fields of a record with these names. `after` is one only beside the ids of tasks."""
-    return FIELDS if names.isdisjoint({"task_id", "depends_on"}) else FIELDS | {"after"}
+    """Return the task fields among these names. `needs` and `after` require task ids too."""
+    return FIELDS if names.isdisjoint({"task_id", "depends_on"}) else FIELDS | {"needs", "after"}
 
 
 def has_header(beginning: str) -> bool:
@@ -312,7 +312,7 @@ _READERS: Final[dict[str, Any]] = {
     "priority": _integer,
     "delay_seconds": _duration,
     "brief": _brief,
-    **dict.fromkeys(("depends_on", "after"), lambda cell: [*filter(None, _BETWEEN_IDS.split(cell))]),
+    **dict.fromkeys(("needs", "after", "depends_on"), lambda cell: [*filter(None, _BETWEEN_IDS.split(cell))]),
 }
 
 

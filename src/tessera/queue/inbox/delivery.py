@@ -181,7 +181,8 @@ def _with_substitutes(
     for row in rejected:
         with suppress(msgspec.MsgspecError):
             spec = msgspec.json.decode(row.payload, type=KnownFields)
-            spec = replace(spec, depends_on=[], unique_key=None, unique_until=None, unique_seconds=0)
+            spec = replace(spec, depends_on=[], after=[], needs=[])
+            spec = replace(spec, unique_key=None, unique_until=None, unique_seconds=0)
             specs.append(
                 replace(spec, task_id=row.task_id, delay_seconds=DELAY_SECONDS_MAX, cancel_after_seconds=0)
             )

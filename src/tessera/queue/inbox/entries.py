@@ -150,10 +150,12 @@ def existing(snapshot: StoreSnapshot, spec: TaskSpec) -> ExistingTask | None:
 
 def entry(snapshot: StoreSnapshot, runtime: Runtime, caller: Caller, spec: TaskSpec) -> Entry:
     """Return the row for a new task."""
-    depends_on = [
-        _dependency(snapshot, caller, index, task_id) for index, task_id in enumerate(spec.depends_on)
-    ]
-    stored = replace(spec, depends_on=[*dict.fromkeys(depends_on)])
+    dependencies = {
+        field: [*dict.fromkeys(_dependency(snapshot, caller, field, *each) for each in enumerate(task_ids))]
+        for field in ("depends_on", "after", "needs")
+        if (task_ids := getattr(spec, field))
+    }
+    stored = replace(spec, **dependencies)
     return Entry(
         task_id=spec.task_id or runtime.new_id("t_"),
         payload=msgspec.json.encode(stored).decode(),
@@ -162,13 +164,13 @@ def entry(snapshot: StoreSnapshot, runtime: Runtime, caller: Caller, spec: TaskS
     )
 
 
-def _dependency(snapshot: StoreSnapshot, caller: Caller, index: int, task_id: str) -> str:
+def _dependency(snapshot: StoreSnapshot, caller: Caller, field: str, index: int, task_id: str) -> str:
     """Check a dependency, and return the id to wait for."""
     task = snapshot.tasks.get(task_id)
     if task is None or task.kind is None:
         return task_id
     if task.queue.workspace_id is not None:
-        raise NotFound(f"depends_on[{index}]: the task does not exist: enqueue it first")
+        raise NotFound(f"{field}[{index}]: the task does not exist: enqueue it first")
     if not grants.sees_queue(caller, task.queue.name):
         raise Forbidden(enqueue.HIDDEN_DEPENDENCY)
     # A task that was cancelled as a duplicate is replaced by the one that was kept. That is skipped for an

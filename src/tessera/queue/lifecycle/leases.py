@@ -111,6 +111,7 @@ def to_model(queue: QueueRow, task: TaskRow, contents: Contents) -> Lease:
         handover=contents.handover,
         has_budget=task.budget is not None or task.labels is not None or UNSET,
         labels=_labels(task.labels) if task.labels else UNSET,
+        layout=contents.brief.layout or UNSET,
     )
 
 

@@ -205,7 +205,7 @@ order by t.priority desc, t.created_at, t.task_id;
 -- row: GroupedRow
 -- Get the first task of the next group in `lanes` (a JSON array), with its brief and the usage of its resources.
 select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null as claimed_at,
-  null as expires_at, null as hard_expires_at, b.sha256, cast(b.brief as blob) as brief, b.traceparent, g.task_group,
+  null as expires_at, null as hard_expires_at, b.sha256, cast(b.brief as blob) as brief, b.traceparent, b.layout, g.task_group,
   coalesce((
     select o.priority > t.priority or (o.priority = t.priority and o.created_at < t.created_at) from tasks o
     where o.queue = :queue and o.state = 0 and o.due is null and o.uses is null

@@ -25,8 +25,10 @@ from given_rows j where task_groups.task_group = :task_group;
 -- total.
 select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null as claimed_at,
   null as expires_at, null as hard_expires_at, b.sha256,
-  case when octet_length(b.brief) * :limit * json_array_length(:groups) <= 4194304 then b.brief end as brief,
-  b.traceparent
+  case when (octet_length(b.brief) + coalesce(octet_length(b.layout), 0)) * :limit * json_array_length(:groups) <= 4194304
+    then b.brief end as brief,
+  b.traceparent,
+  case when octet_length(b.layout) * :limit * json_array_length(:groups) <= 4194304 then b.layout end as layout
 from json_each(:groups) j cross join task_groups g on g.task_group = j.value
   cross join tasks t on t.serial in (
     select serial from tasks i where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0

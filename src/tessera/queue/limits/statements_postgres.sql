@@ -166,7 +166,7 @@ order by g.priority desc, g.turn, g.task_group;
 -- name: first_in_groups
 -- row: ReadyRow
 -- Get the first ready tasks of each of `groups` (a JSON array). Includes briefs, and skips locked tasks.
-select r.*, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent
+select r.*, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent, b.layout
 from (
   select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null::bigint as claimed_at,
     null::bigint as expires_at, null::bigint as hard_expires_at
@@ -316,7 +316,7 @@ update queues set limited = greatest(limited, :limited) where queue = :queue;
 -- name: next_grouped
 -- row: GroupedRow
 -- Get the first task of the next group in `lanes` (a JSON array), with its brief and the usage of its resources.
-select r.*, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent, g.task_group,
+select r.*, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent, b.layout, g.task_group,
   coalesce((
     select (o.priority > t.priority or (o.priority = t.priority and o.created_at < t.created_at))::int from tasks o
     where o.queue = :queue and o.state = 0 and o.due is null and o.uses is null

@@ -29,7 +29,7 @@ class DefineSchedule(Model, frozen=True):
 
     name: Name
     task: Document = NULL
-    """The task to enqueue, with the fields of `enqueue` except `task_id` and `depends_on`. Omitted fields
+    """The task to enqueue, with the fields of `enqueue` except `task_id` and dependencies. Omitted fields
     keep their values."""
     cron: Cron | None = None
     """A cron expression (minute hour day month weekday), such as "0 3 * * 1" for Mondays at 03:00."""

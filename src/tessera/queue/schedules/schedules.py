@@ -254,9 +254,9 @@ def _spec_of(task: str, task_id: str | None = None, depends_on: str | None = Non
         spec = decode(task.encode(), TaskSpec)
     except InvalidRequest as error:
         raise InvalidRequest(f"task: {error.detail}") from error
-    if spec.task_id is not None or spec.depends_on or spec.needs:
+    if spec.task_id is not None or spec.dependency_ids:
         raise InvalidRequest(
-            "task: a scheduled task cannot have `task_id`, `depends_on` or `needs`: omit them"
+            "task: a scheduled task cannot have `task_id`, `needs`, `after` or `depends_on`: omit them"
         )
     if spec.sender is not UNSET or spec.recipient is not UNSET:
         raise InvalidRequest("task: a scheduled task cannot have a `sender` or `recipient`: omit them")

@@ -40,10 +40,11 @@ def digest(brief: str) -> str:
 
 
 class Brief(Struct, frozen=True):
-    """A task's input as JSON text, with the trace context that the task was enqueued with."""
+    """A task's input as JSON text, with the trace context and the layout that it was enqueued with."""
 
     text: str
     traceparent: str | None
+    layout: str | None = None  # opaque to the store: see `durable/arguments`
 
 
 def hashes(tx: Transaction, serials: Sequence[int]) -> dict[int, str]:
@@ -83,7 +84,7 @@ def read(stored: BriefRow | ReadyRow) -> Brief | None:
     """Return the task input stored in a row, or None if it is missing or does not match its hash."""
     if stored.brief is None or hashlib.sha256(stored.brief).hexdigest() != stored.sha256:
         return None
-    return Brief(stored.brief.decode(), stored.traceparent)
+    return Brief(stored.brief.decode(), stored.traceparent, stored.layout)
 
 
 def for_holder(tx: Transaction, task: TaskRow) -> Brief:

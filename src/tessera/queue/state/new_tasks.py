@@ -59,7 +59,13 @@ def copy_of(
     task = build(
         tx, facts, task_id, queue, source.kind, source.effect, brief.text, title, source.uses, source.labels
     )
-    return replace(task, budget=source.budget, requirement=source.requirement, traceparent=brief.traceparent)
+    return replace(
+        task,
+        budget=source.budget,
+        requirement=source.requirement,
+        traceparent=brief.traceparent,
+        layout=brief.layout,
+    )
 
 
 def key_holders(tx: Transaction, specs: Sequence[TaskSpec]) -> dict[tuple[int, str], KeyHolder]:

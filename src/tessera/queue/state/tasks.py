@@ -434,6 +434,7 @@ def view_with(tx: Transaction, task: TaskRow, brief: briefs.Brief | None) -> Tas
         requeued_from=id_of(tx, task.requeued_from),
         cancel_at=UNSET if task.cancel_at is None else rfc3339(task.cancel_at),
         labels=label_text.decode(task.labels) if task.labels else UNSET,
+        layout=(brief and brief.layout) or UNSET,
         **facts_by_name(task),
     )
 

@@ -40,6 +40,7 @@ class NewTask(TaskFacts, frozen=True):
     requeued_from: int | None = None
     requirement: int | None = None  # the role and capabilities that a workspace task requires
     traceparent: str | None = None  # trace context of the enqueue
+    layout: str | None = None  # of a Python task's arguments
     cancel_at: int | None = None  # when the task is cancelled if it is still unfinished
     unique_key: str | None = None
     unique_after: int | None = None  # how long the task keeps its unique key; see `key_after_end`

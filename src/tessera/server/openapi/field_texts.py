@@ -83,7 +83,7 @@ FIELDS: Final[dict[str, FieldDoc]] = {
     "db_ok": FieldDoc(True),
     "delay_seconds": FieldDoc(30, "Seconds before the task can be claimed."),
     "dependencies": FieldDoc([], "The tasks that this one depended on, with their outcomes."),
-    "depends_on": FieldDoc([], "Ids of tasks that must be done before this one can start."),
+    "depends_on": FieldDoc([], "Ids of tasks that must end before this one can start."),
     "depth": FieldDoc(0, "The number of splits between the root task and this one."),
     "descendants": FieldDoc(0),
     "description": FieldDoc("Reviews pull requests.", "A human-readable description."),

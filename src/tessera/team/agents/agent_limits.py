@@ -359,7 +359,10 @@ class LimitApprovals:
             expiry["cancel_after_seconds"] = max(1.0, (midnight_us - self._runtime.now_us()) / SECOND_US)
         title = " ".join(text.split())[:TITLE_CHARS_MAX]
         brief = {"question": text, "day": day, "subject": subject}
-        self._store.enqueue(queue=QUEUE, kind=_KIND, brief=brief, task_id=task_id, title=title, **expiry)
+        # The question is about every agent, so it must not inherit one task's labels.
+        self._store.enqueue(
+            queue=QUEUE, kind=_KIND, brief=brief, task_id=task_id, title=title, labels={}, **expiry
+        )
 
     def _process_queue(self) -> None:
         """Process the tasks in the `agent-limits` queue, which each carry one question for a person.

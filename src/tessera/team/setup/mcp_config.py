@@ -34,6 +34,7 @@ from tessera.agent_programs.claude import CLAUDE
 from tessera.agent_programs.codex import CODEX, LOADED_TOOLS
 from tessera.agent_programs.opencode import OPENCODE, is_version_2
 from tessera.agent_programs.record import table
+from tessera.core import running_labels
 from tessera.core.documents.agent_files import edited_json, json_object, program, text_of, with_json
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.repository_store import Repository, repository_of
@@ -252,7 +253,10 @@ def _entry(client: str, arguments: list[str], url: str, key_file: str | None) ->
     key_args = [] if key_file is None else ["--key-file", str(Path(key_file).absolute())]
     server: Entry = {"command": program(), "args": ["mcp", "stdio", *arguments, *key_args]}
     if client == "codex":
-        server |= {"env_vars": [KEY_VARIABLE]} if needs_variable else {}
+        # Codex passes on only the variables that are named. Only the full set of tools can enqueue.
+        variables = [KEY_VARIABLE] if needs_variable else []
+        variables += [running_labels.VARIABLE] if "--tools" in arguments else []
+        server |= {"env_vars": variables} if variables else {}
         return {**server, "startup_timeout_sec": START_SECONDS, "tool_timeout_sec": TOOL_SECONDS}
     if client == "opencode":  # it passes on its whole environment
         server = {"type": "local", "command": [program(), *server["args"]], "timeout": TOOL_SECONDS * 1_000}

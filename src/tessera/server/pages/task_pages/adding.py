@@ -138,13 +138,16 @@ def _task(request: PageRequest, queue: str, kind: str, recipient: str | None) ->
     words = request.form_text("text")
     if function := request.form_text("kind"):
         kind = function
-        fields = {"brief": _arguments(words)}
+        fields: dict[str, Any] = {"brief": _arguments(words)}
     else:
         fields = text_tasks.fields(words)
         if kind == CODING_KIND:
             del fields["labels"]  # a team's runners read JSON
     shown = [request.form_value("form"), request.form_value("seen")]
-    submitted = strict_json([*shown, queue, kind, words, recipient])
+    for name in ("needs", "after"):
+        if task_ids := request.form_text(name).replace(",", " ").split():
+            fields[name] = task_ids
+    submitted = strict_json([*shown, queue, kind, words, recipient, fields.get("needs"), fields.get("after")])
     task_id = f"web-{hashlib.sha256(submitted).hexdigest()[:12]}"
     body = strict_json({"queue": queue, "kind": kind, "task_id": task_id, "recipient": recipient, **fields})
     return models.decode(body, models.TaskSpec)
