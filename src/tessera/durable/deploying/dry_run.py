@@ -254,7 +254,9 @@ def _explain(error: BaseException | None, view: models.TaskView) -> _Finding | N
     """Return what the exception that ended a replay says about the new code, or None if it is harmless."""
     if isinstance(error, CodeChanged):
         remedies = " ".join(text for remedy, text in _REMEDIES.items() if remedy in error.remedies)
-        options = " or ".join(f"--{remedy}-changed" for remedy in error.remedies)
+        options = " or ".join(
+            "--rerun-changed" if each == "rerun" else "--reuse-changed" for each in error.remedies
+        )
         later = f"Once it has stopped, `tessera retry` can continue it with {options}." if options else ""
         next_step = f"{error.advice}." if error.advice else remedies
         return _Finding("code_changed", error.difference, f"{next_step} {later}".strip())
