@@ -14,6 +14,7 @@ from tessera.testing import World
 from tests.erasure.tenants import Tenant, rows_with
 from tests.support import raw_sql
 from tests.support.engines import ENGINES
+from tests.support.old_retention import leaving_dead_ends
 
 GONE = "qzxerasedqzx"
 KEPT = "wvykeptwvy"
@@ -78,7 +79,8 @@ def test_erasing_finds_what_retention_has_left(url, tenants):
         store.dismiss_alert(alert.alert_id)
     world.pass_seconds(61)
     store.set_retention("tasks", "q", 0)
-    store.remove_expired()
+    with leaving_dead_ends():
+        store.remove_expired()
     assert store.count_tasks(labels={"tenant": "gone"}) == 0
     assert "alerts" not in rows_with(url, world, GONE)
     dead_end = store.get_record("negative.knowledge", "kept-child")
@@ -88,6 +90,30 @@ def test_erasing_finds_what_retention_has_left(url, tenants):
     assert rows_with(url, world, GONE) == {}
     assert store.get_record("negative.knowledge", "kept-child") == dead_end
     assert store.verify().findings == []
+
+
+@pytest.mark.parametrize("url", ENGINES, indirect=True)
+def test_retention_leaves_no_error_of_an_expired_task(url):
+    world = World()
+    with tessera.open(url, runtime=world.runtime()) as store:
+        store.define_queue("mail", max_attempts=1)
+        store.set_retention("tasks", "mail", 30)
+
+        def fail(task_id):
+            store.enqueue(queue="mail", kind="send", brief={}, task_id=task_id, labels={"tenant": "acme"})
+            lease = store.claim("mail", "w")
+            store.submit(task_id, lease.fencing_token, None, task_id, ok=False, error="narwhal@example.org")
+            assert "narwhal" in str(store.search("narwhal"))
+
+        for task_id in ("first", "second"):  # each is the store's newest task
+            fail(task_id)
+            world.pass_seconds(400 * 86_400)
+            assert store.remove_expired() == 1
+            assert "narwhal" not in str([store.search("narwhal"), list(store.export())])
+
+        assert without_search_indexes(rows_with(url, world, "narwhal")) == {}
+        assert store.erase_tasks(labels={"tenant": "acme"}, dry_run=True).total == 0
+        assert store.verify().findings == []
 
 
 def test_the_search_finds_a_copy_in_a_new_table(url, tenants):

@@ -16,6 +16,7 @@ from tessera.monitoring.alerts.detection import DetectorState, detect
 from tests.erasure.tenants import rows_with
 from tests.monitoring.alerts.rules import EVERYTHING, poll_once
 from tests.support.harness import LAPSE
+from tests.support.old_retention import leaving_dead_ends
 from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused, unchanged
 
@@ -69,11 +70,12 @@ def workflow(harness):
 
 
 def expire(harness):
+    """Remove the finished tasks, and leave as much of them as an upgraded store can have."""
     done(harness)  # retention keeps the newest task
     harness.world.pass_seconds(1)
     harness.store.set_retention("tasks", "q", 0)
-    while harness.store.remove_expired():
-        pass
+    with leaving_dead_ends():
+        harness.store.remove_expired()
     harness.store.set_retention("tasks", "q", None)
 
 
@@ -172,15 +174,6 @@ def test_several_labels_must_all_match(harness, store, small_pages):
     ]
 
 
-def test_retention_keeps_a_dead_end_without_its_input(harness, store):
-    task_id = harness.dead(brief={"goal": "translate the confidential contract"})
-    assert "reflexes" in tables_with(harness, "confidential")
-    expire(harness)
-    assert store.get_record("negative.knowledge", task_id).value["last_error"] == "it failed"
-    assert tables_with(harness, "confidential contract") == set()
-    assert "confidential" not in str(list(store.export()))
-
-
 def test_an_import_knows_whom_a_dead_end_belongs_to(harness, store, tmp_path):
     workflow(harness)
     expire(harness)
@@ -274,6 +267,7 @@ def test_alerts_that_a_release_left_and_undeliverable_tasks_are_erased(harness, 
                 "insert into inbox values (null, ?, ?, null, 0, null, 'no queue')", (tenant, payload)
             )
     expire(harness)
+    store.remove_expired()
     assert tables_with(harness, "private") == {"alerts", "inbox", "reflexes_words_data"}  # until a purge
     store.erase_tasks(labels=ACME)
     assert tables_with(harness, "private") == set()

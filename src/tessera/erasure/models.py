@@ -120,7 +120,7 @@ class ErasedTasks(Erasure, frozen=True, kw_only=True):
     erased: int = 0
     """The number of tasks erased, which is 0 in a dry run."""
     total: int = 0
-    """The number of tasks to erase, including those of which retention has left a dead end."""
+    """The number of tasks to erase, including those of which retention has left some text."""
     sample: list[str] = []
     """The ids of a few of them."""
     related: list[str] = []

@@ -8,8 +8,8 @@ An erasure first previews all of its tasks, and then deletes one page per transa
 rows that hold a task's text but are not linked to the task.
 
 A *lineage* is a task together with its retries, and a task's `serial` is its row id. A task is *removed* if
-retention has already deleted it. Some of its text can remain even then, such as its dead end (the record of
-its failure).
+retention has already deleted it. Some of its text can remain even then, such as an event, or a dead end (the
+record of its failure) that an earlier release has left.
 
 Why: docs/decisions/retention.md#erasing-a-task
 """
@@ -281,6 +281,7 @@ class _Walk:
         self._read(task_ids)
         removed = task_ids.difference(self.rows)
         present = (task_ids - removed) | task_deletion.with_remains(self._tx, removed)
+        present.update(dead_ends.find(self._tx, sorted(removed)))  # retention left them up to version 0.9
         lineages = {task_id: frozenset([task_id]) for task_id in present}
         seen: set[str] = set()
         while task_ids:

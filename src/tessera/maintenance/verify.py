@@ -352,7 +352,7 @@ def _check_events(tx: Transaction, report: _Report, audit: Audit) -> Iterator[Pr
 def _check_tombstones(tx: Transaction) -> Iterator[Problem]:
     """Check that each dead task has a tombstone (a summary of its failure), and vice versa.
 
-    A tombstone without a task is allowed if the retention policy deleted that dead task.
+    A tombstone without a task is allowed if an earlier release's retention deleted that dead task.
     """
     rows: list[ProblemRow] = tx.all("tombstones_wrong", tombstones=TOMBSTONES)
     # `thing` is "task ID" or "tombstone ID".

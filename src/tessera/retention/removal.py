@@ -114,7 +114,7 @@ def _remove_page(tx: Transaction, runtime: Runtime) -> int | None:
         "items": remove_items,
         "records": remove_records,
         "objects": remove_objects,
-        "dead_ends": remove_dead_end_inputs,
+        "dead_ends": remove_dead_ends,
     }[sweep.what]
     return remove(tx, runtime, sweep)
 
@@ -162,12 +162,13 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
         return 0
     deletion = TaskDeletion(tx, to_remove, needs.lineages) if to_remove else None
     kept_owners = task_deletion.owners_to_keep(tx, to_remove, needs.lineages)
-    tombstones = dead_ends.find_inputs(tx, [task.task_id for task in to_remove if task.state == DEAD])
+    dead_ids = [task.task_id for task in to_remove if task.state == DEAD]
+    tombstones = dead_ends.find(tx, dead_ids)
     runtime.crash_point("remove_tasks.read")
 
     if deletion is not None:
-        deletion.write(tx)
-        dead_ends.remove_inputs(tx, tombstones)
+        deletion.write(tx, may_be_newest=bool(dead_ids))
+        dead_ends.remove(tx, tombstones)
         if kept_owners:
             tx.save_all("add_owner", kept_owners)
         sweeps.log_removal(tx, sweep, len(to_remove), **deletion.receipts.event_data)
@@ -399,18 +400,18 @@ def remove_objects(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> in
     return number
 
 
-def remove_dead_end_inputs(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
-    """Scan one page of dead ends, and remove the copy of the input from those whose task is gone.
+def remove_dead_ends(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
+    """Scan one page of dead ends, and remove those whose task is gone. Return their number.
 
-    An upgraded store can have such copies. The dead ends stay, so this returns 0.
+    Retention left them behind up to version 0.9, so an upgraded store or an import can have some.
     """
     page = tx.all("dead_end_owners", store=TOMBSTONES, after=sweep.place, limit=REMOVED_TASKS_PAGE)
-    inputs = dead_ends.find_inputs(tx, [row.task_id for row in page if not row.has_task])
+    orphans = [row.task_id for row in page if not row.has_task]
 
-    dead_ends.remove_inputs(tx, inputs)
+    dead_ends.remove(tx, orphans)
     cursor = page[-1].task_id if page else sweep.place
-    sweeps.save_progress(tx, sweep, cursor, 0, is_finished=len(page) < REMOVED_TASKS_PAGE)
-    return 0
+    sweeps.save_progress(tx, sweep, cursor, len(orphans), is_finished=len(page) < REMOVED_TASKS_PAGE)
+    return len(orphans)
 
 
 def _select_removable(page: list[VersionRange]) -> list[VersionRange]:

@@ -66,14 +66,15 @@ where not exists (select 1 from json_rows(:cutoffs) c where (c.value ->> 0)::big
 -- row: Scalar
 -- The given finished tasks (a JSON array of serials) that cannot be removed yet: they have an open alert,
 -- back a workspace claim, hold a unique key, or have the highest task or result number, from which the next
--- is derived.
+-- is derived. The last reason does not keep a dead task, whose error searches would show.
 select c.serial as value from json_each(:serials) j cross join claims c on c.serial = j.value::bigint
 union select u.serial from json_each(:serials) j cross join unique_keys u on u.serial = j.value::bigint
   cross join tasks t on t.serial = u.serial and t.updated_at + u.after_end > :now
 union select m.serial from alerts a cross join alert_tasks m on m.alert_id = a.alert_id
   where a.closed_at is null and m.serial in integers(:serials)
-union select max(serial) from tasks
-union select serial from results where result = (select max(result) from results);
+union select t.serial from tasks t where t.serial = (select max(serial) from tasks) and t.state <> 4
+union select t.serial from results r cross join tasks t on t.serial = r.serial
+  where r.result = (select max(result) from results) and t.state <> 4;
 
 -- name: still_waiting
 -- row: WaiterRow
@@ -370,9 +371,8 @@ select s.output as value from json_each(:serials) j cross join steps s on s.seri
 
 -- name: with_remains
 -- row: Text
--- The given tasks (a JSON array of ids) that have a dead end, an event with text, or an owner.
-select key as value from record_heads where store = :tombstones and key in texts(:task_ids)
-union select task_id from events where {event_has_text}
+-- The given tasks (a JSON array of ids) that have an event with text, or an owner.
+select task_id as value from events where {event_has_text}
   and task_id in texts(:task_ids)
 union select task_id from removed_owners where task_id in texts(:task_ids);
 

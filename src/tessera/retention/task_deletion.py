@@ -2,8 +2,8 @@
 
 Retention and erasure both use this. Each table declares its rows in `tables/declarations.py`.
 
-A few events and the dead end (the record of a failure) outlive their task. Erasing by label or by workflow
-must still find them, but the task's labels and relatives were in its row. An *owner* keeps one such fact:
+A few events outlive their task. Erasing by label or by workflow must still find them, but the task's labels
+and relatives were in its row. An *owner* keeps one such fact:
 
 - `label KEY=VALUE`: the task had this label.
 - `ancestor TASK_ID`: it was a descendant of that task.
@@ -26,7 +26,6 @@ from tessera.changes.stored import remains_of
 from tessera.core.canonical_json import json_text
 from tessera.core.documents import lenient
 from tessera.core.grouping import group_by
-from tessera.core.names import TOMBSTONES
 from tessera.core.states import DONE, ENDED
 from tessera.monitoring.alerts.details import alerts_quoting, remove_quotes
 from tessera.monitoring.statistics import rollup
@@ -69,7 +68,7 @@ class TaskDeletion:
             alerts_quoting(tx, serials, task_ids) if "alert_tasks" in self._tables_with_rows else []
         )
 
-    def write(self, tx: Transaction, *, may_be_newest: bool = False) -> None:
+    def write(self, tx: Transaction, *, may_be_newest: bool) -> None:
         """Delete the tasks. Set `may_be_newest` if they can include the store's last task or result."""
         serials = serials_of(self._tasks)
         today = tx.now // removed_tasks.DAY_US
@@ -186,7 +185,7 @@ def _outcomes(tx: Transaction, tasks: Sequence[EndedTask]) -> Iterator[Owner]:
 
 
 def with_remains(tx: Transaction, task_ids: Iterable[str]) -> set[str]:
-    """Return those of `task_ids` that have a dead end, an event with text, or an owner."""
+    """Return those of `task_ids` that have an event with text, or an owner."""
     wanted = sorted(task_ids)
-    rows = tx.all("with_remains", task_ids=json_text(wanted), tombstones=TOMBSTONES) if wanted else []
+    rows = tx.all("with_remains", task_ids=json_text(wanted)) if wanted else []
     return {row.value for row in rows}

@@ -10,6 +10,7 @@ from tessera.core.errors import NotFound
 from tessera.core.names import TOMBSTONES
 from tessera.data.recall import reflexes, relevance
 from tessera.testing.postgres import database
+from tests.support.old_retention import leaving_dead_ends
 from tests.system.cloudflare.databases import Databases
 
 FAILURES = {
@@ -27,7 +28,7 @@ FAILURES = {
     params=["sqlite", *(pytest.param(name, marks=pytest.mark.external) for name in ("postgres", "d1"))],
 )
 def owner(request, tmp_path_factory) -> Iterator[tessera.Tessera]:
-    """A store with dead ends in three queues. Retention has removed the tasks of `beta`."""
+    """A store with dead ends in three queues. An earlier release has removed the tasks of `beta`."""
     with ExitStack() as stack:
         if request.param == "postgres":
             url = stack.enter_context(database(request.getfixturevalue("postgres")))
@@ -43,7 +44,8 @@ def owner(request, tmp_path_factory) -> Iterator[tessera.Tessera]:
             store.submit(task_id, lease.fencing_token, None, task_id, ok=False, error=error)
         store.put_record("notes", "a", {"queue": "other", "text": "shared"})
         store.set_retention("tasks", "beta", 0)
-        assert store.remove_expired()
+        with leaving_dead_ends():
+            assert store.remove_expired()
         yield store
 
 

@@ -13,6 +13,7 @@ from tessera.core.errors import NotFound, Unavailable, VersionConflict
 from tessera.core.names import REFLEXES
 from tessera.testing import World
 from tests.support.harness import StoreHarness
+from tests.support.old_retention import leaving_dead_ends
 
 pytestmark = pytest.mark.usefixtures("small_pages")
 Shared = tuple[StoreHarness, Tessera]
@@ -86,7 +87,8 @@ def test_queues(shared: Shared, tmp_path: Path) -> None:
     harness.ok(harness.leased(harness.queue("kept")))
     for what in ("tasks", "events"):
         store.set_retention(what, "old", 0)
-    store.remove_expired()
+    with leaving_dead_ends():
+        store.remove_expired()
     proof = store.removed_task("gone")
     assert store.claim("old", "w") is None
 

@@ -13,9 +13,9 @@ import pytest
 import tessera
 from tessera import Tessera
 from tessera.core.names import TOMBSTONES
-from tessera.data.records import dead_ends
 from tests.support import raw_sql
 from tests.support.harness import StoreHarness
+from tests.support.old_retention import leaving_dead_ends
 from tests.support.refusals import refused, unchanged
 
 
@@ -72,27 +72,27 @@ def test_an_undo_does_not_move_a_task_into_a_removed_queue(harness: StoreHarness
     assert store.verify().findings == []
 
 
-def test_dead_ends_that_a_release_left(
-    harness: StoreHarness, store: Tessera, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Retention drops their copy of the input, even without a period. Only they can be erased as records."""
-    harness.fail(harness.leased(harness.queue("a", max_attempts=1), task_id="gone", brief={"x": "walrus"}))
-    harness.fail(harness.leased(harness.queue("b", max_attempts=1), task_id="here", brief={"x": "narwhal"}))
+@pytest.mark.parametrize("remover", ["retention", "erase_records", "erase_tasks"])
+def test_dead_ends_that_a_release_left(harness: StoreHarness, store: Tessera, remover: str) -> None:
+    """Retention removes them, even without a period. Only they can be erased as records."""
+    harness.fail(harness.leased(harness.queue("a", max_attempts=1), task_id="gone"))
+    harness.fail(harness.leased(harness.queue("b", max_attempts=1), task_id="here"))
     store.set_retention("tasks", "a", 0)
-    with monkeypatch.context() as release:
-        release.setattr(dead_ends, "find_inputs", lambda *_: [])
+    with leaving_dead_ends():
         store.remove_expired()
     store.set_retention("tasks", "a", None)
-    assert "gone" in str(store.match_reflex("walrus"))
-    assert "walrus" not in str(list(store.export()))
-
-    store.remove_expired()
-
-    assert "gone" not in str(store.match_reflex("walrus"))
     assert "gone" in str(store.match_reflex("it failed"))
-    assert "here" in str(store.match_reflex("narwhal"))
-    refused(harness, "invalid_state", store.erase_records, TOMBSTONES, all_keys=True)
-    assert store.erase_records(TOMBSTONES, "gone").erased == 1
+
+    if remover == "retention":
+        store.remove_expired()
+    elif remover == "erase_tasks":
+        assert store.erase_tasks(["gone"]).total == 1
+    else:
+        refused(harness, "invalid_state", store.erase_records, TOMBSTONES, all_keys=True)
+        assert store.erase_records(TOMBSTONES, "gone").erased == 1
+
+    assert "gone" not in str(store.match_reflex("it failed"))
+    assert "here" in str(store.match_reflex("it failed"))
     assert store.verify().findings == []
 
 

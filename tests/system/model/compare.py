@@ -168,7 +168,7 @@ def _compare_tombstones(model: Model, store: Tessera) -> None:
     tombstones = {
         record.key: record.value for record in store.list_records("negative.knowledge", limit=PAGE).records
     }
-    dead = [task for task in (*model.tasks.values(), *model.removed.values()) if task.state == "dead"]
+    dead = [task for task in model.tasks.values() if task.state == "dead"]
     expect("tombstones", sorted(tombstones), sorted(task.task_id for task in dead))
     for task in dead:
         tombstone = Fields(

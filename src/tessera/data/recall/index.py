@@ -231,11 +231,6 @@ def wordings(text: str) -> set[str]:
     return {folded(part) for text_line in text.split("\n") for part in (text_line, *text_line.split("\t"))}
 
 
-def without_input(dead_end: str) -> str:
-    """Return a dead task's text without its last line, which is the task's input."""
-    return dead_end[: dead_end.rfind("\n") + 1]
-
-
 def is_backfill_due(tx: Transaction) -> bool:
     """Return True if any entry of the search index is missing or incomplete."""
     return lacks_entries(tx) or bool(tx.all("incomplete_nouns", limit=1))

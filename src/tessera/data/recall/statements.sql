@@ -248,12 +248,6 @@ delete from reflexes where noun in (select noun from nouns
 -- Delete the index entries of records or objects, given a JSON array of keys.
 delete from nouns where in_bucket = :in_bucket and place = :place and key in (select value from json_each(:keys));
 
--- name: reflex_texts
--- row: ReflexRow
--- Read the texts that reflexes or tombstones are matched by, given a JSON array of keys.
-select n.key, r.text from json_each(:keys) j
-  cross join nouns n on n.in_bucket = 0 and n.place = :store and n.key = j.value cross join reflexes r on r.noun = n.noun;
-
 -- name: succeeded_since
 -- row: Scalar
 -- Count the successful tasks among a task and its successors.

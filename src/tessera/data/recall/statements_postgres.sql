@@ -154,13 +154,6 @@ delete from nouns where noun = any (array(
   select (select noun from nouns where in_bucket = :in_bucket and place = :place and key = j.value)
   from json_array_elements_text(cast(:keys as json)) j (value)));
 
--- name: reflex_texts
--- row: ReflexRow
--- Read the texts that reflexes or tombstones are matched by, given a JSON array of keys.
-select n.key, r.text from json_array_elements_text(cast(:keys as json)) j (value)
-  join lateral (select noun, key from nouns where in_bucket = 0 and place = :store and key = j.value offset 0) n on true
-  join reflexes r on r.noun = n.noun;
-
 -- name: files_named
 -- row: NamedFileRow
 -- Find the blobs whose hash is in `names` (a JSON array), and the objects whose key is. Look in the buckets that

@@ -2,7 +2,7 @@
 
 They are kept in the record store `TOMBSTONES`, under their task's id, so that searches can warn about similar
 work. Other records are shared by all queues. A dead end quotes its task's error, so only callers with access
-to the task's queue may read it. The queue is read from the record, which can outlive the task.
+to the task's queue may read it. The queue is read from the record, which is removed with its task.
 
 A transaction reads before it writes, so each removal is a pair of functions, such as `find` and `remove`.
 
@@ -19,8 +19,6 @@ from tessera.core.canonical_json import json_text
 from tessera.core.limits import PAGE_BYTES_MAX
 from tessera.core.names import TOMBSTONES
 from tessera.core.text import text_sizes
-from tessera.data.recall import index
-from tessera.data.recall.rows import ReflexRow
 from tessera.data.records import versions
 from tessera.data.records.models import ListRecords
 from tessera.data.records.rows import RecordRow, RecordSizeRow
@@ -73,17 +71,3 @@ def remove(tx: Transaction, found: Sequence[str]) -> None:
     """Delete the dead ends that `find` returned, with their index entries."""
     if found:
         versions.remove(tx, TOMBSTONES, found)
-
-
-def find_inputs(tx: Transaction, task_ids: Sequence[str]) -> list[ReflexRow]:
-    """Return the tasks' dead ends that still hold a copy of the input, for `remove_inputs`."""
-    if not task_ids:
-        return []
-    rows: list[ReflexRow] = tx.all("reflex_texts", store=TOMBSTONES, keys=json_text(task_ids))
-    return [row for row in rows if index.without_input(row.text) != row.text]
-
-
-def remove_inputs(tx: Transaction, found: Sequence[ReflexRow]) -> None:
-    """Index the dead ends that `find_inputs` returned by their kind and error only."""
-    for row in found:
-        index.index_reflex(tx, TOMBSTONES, row.key, index.DEAD_END, index.without_input(row.text))

@@ -333,17 +333,22 @@ _RUNNING: Final = (
 
 _RECORDS: Final = (
     Table(
-        "records", Erasure.ERASED, Exported("records"), periods=("records",), imported_by=("insert_record",)
+        "records",
+        Erasure.ERASED,
+        Exported("records"),
+        periods=("records", "tasks"),
+        imported_by=("insert_record",),
     ),
     Table(
         "record_heads",
         Erasure.ERASED,
         Exported("records"),
+        periods=("tasks",),  # a dead end is a record
         counted=Counted("records", f"store <> '{TOMBSTONES}'"),  # those are exported with their tasks
         imported_by=("insert_record_head", "move_record_head"),
     ),
-    Table("nouns", Erasure.ERASED, Exported("records")),
-    Table("reflexes", Erasure.ERASED, Exported("records")),
+    Table("nouns", Erasure.ERASED, Exported("records"), periods=("tasks",)),
+    Table("reflexes", Erasure.ERASED, Exported("records"), periods=("tasks",)),
     Table("search_entries", Erasure.NO_TEXT, Rebuilt()),
     Table("erased_versions", Erasure.NO_TEXT, Exported("erased"), imported_by=("save_erased_version",)),
 )
