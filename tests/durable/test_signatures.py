@@ -102,3 +102,29 @@ def test_a_worker_that_cannot_read_records_waits_for_a_while(store: Tessera, wor
         while worker.run_once():
             world.pass_seconds(60)
         assert (store.task(task_id).state, store.task(task_id).attempts) == ("done", attempts)
+
+
+@dataclass
+class Refund:
+    amount: int
+    dry_run: bool = False
+
+
+class Event(BaseModel, extra="ignore"):
+    amount: int
+    dry_run: bool = False
+
+
+@pytest.mark.parametrize(("hint", "state"), [(Refund, "dead"), (Event, "done")])
+def test_a_misspelled_field_does_not_become_a_default(store: Tessera, hint: type, state: str) -> None:
+    def refund(order):
+        return order.dry_run
+
+    refund.__annotations__ = {"order": hint}
+    worker = deploy(store, refund).app.worker()
+    task_id = store.enqueue(queue="q", kind="write", brief={"order": {"amount": 5, "dryrun": True}})
+    worker.run_once()
+
+    task = store.task(task_id)
+    assert task.state == state
+    assert state == "done" or "dryrun is unknown, and dry_run is missing" in task.last_error

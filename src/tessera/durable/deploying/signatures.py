@@ -25,6 +25,7 @@ from tessera.core.runtime import Runtime
 from tessera.durable.declaration import Declaration
 from tessera.durable.deploying.store_setup import read_list
 from tessera.durable.inputs.comparison import Inputs
+from tessera.durable.validation import values
 from tessera.library import Tessera
 from tessera.worker import Release
 
@@ -169,6 +170,22 @@ def _parts(schema: Any, path: str = "") -> Iterator[tuple[str, str, str]]:
             yield from _parts(part, path)
 
 
+def refuse_misread(brief: dict[str, Any], arguments: dict[str, Any], ignored: set[str]) -> None:
+    """Raise `InvalidValue` if an `ignored` field may have been meant for one that got its default."""
+    for name, value in arguments.items():
+        if any(getattr(part, "model_config", {}).get("extra") == "ignore" for part in values.parts_of(value)):
+            continue
+        for given, kept in _objects(brief[name], plain_json(value)):
+            unknown = ignored.intersection(given.keys() - kept.keys())
+            defaulted = kept.keys() - given.keys()
+            if unknown and defaulted:
+                raise InvalidValue(
+                    f"the field {min(unknown)} is unknown, and {min(defaulted)} is missing. If it is "
+                    "misspelled or was renamed, enqueue the task again with the right name. To ignore such "
+                    'fields, use a Pydantic model with extra="ignore"'
+                ).inside(name)
+
+
 def _is_whole(brief: Any, arguments: dict[str, Any]) -> bool:
     """Return True if `arguments` certainly have all of `brief`. No Python code visits their items."""
     try:
@@ -179,9 +196,16 @@ def _is_whole(brief: Any, arguments: dict[str, Any]) -> bool:
 
 def _dropped(given: Any, kept: Any) -> Iterator[str]:
     """Yield the keys, at any depth, that are in `given` but not in `kept`."""
+    for given_object, kept_object in _objects(given, kept):
+        yield from given_object.keys() - kept_object.keys()
+
+
+def _objects(given: Any, kept: Any) -> Iterator[tuple[dict[str, Any], dict[str, Any]]]:
+    """Yield the objects that are at the same place in two JSON values, and differ."""
     if isinstance(given, dict) and isinstance(kept, dict) and given != kept:
-        for key, item in given.items():
-            yield from _dropped(item, kept[key]) if key in kept else [key]
+        yield given, kept
+        for key in given.keys() & kept.keys():
+            yield from _objects(given[key], kept[key])
     elif isinstance(given, list) and isinstance(kept, list):
         for pair in zip(given, kept, strict=False):
-            yield from _dropped(*pair)
+            yield from _objects(*pair)

@@ -27,7 +27,7 @@ from tessera.durable.context import SyncTaskContext, TaskContext, current
 from tessera.durable.costs.charges import charge_unrecorded
 from tessera.durable.costs.rate_limits import Limit, after_repeats, leaves, release_for
 from tessera.durable.declaration import Declaration
-from tessera.durable.deploying.signatures import Signature, UnfamiliarInput
+from tessera.durable.deploying.signatures import Signature, UnfamiliarInput, refuse_misread
 from tessera.durable.errors import ApprovalTimeout, MessageTimeout
 from tessera.durable.history.entries import RESULT, Continued
 from tessera.durable.history.journal import Journal
@@ -105,11 +105,14 @@ class TaskHandler:
             layout = context.lease.layout or None
         try:
             arguments = self._task.parameters.arguments(brief, layout)
+            ignored = self._signature.ignored(brief, arguments)
+            if ignored and not may_leave:
+                refuse_misread(brief, arguments, ignored)
         except InvalidValue as error:
             if may_leave:
                 context._execution.interrupt(UnfamiliarInput(error))
             raise Failed(f"invalid arguments for {self._task.name}: {error}", retry=False) from None
-        if may_leave and (ignored := self._signature.ignored(brief, arguments)):
+        if ignored and may_leave:
             context._execution.interrupt(UnfamiliarInput(ignored))
         return call(arguments, context)
 

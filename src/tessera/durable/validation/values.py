@@ -13,8 +13,9 @@ import gc
 import hashlib
 import inspect
 from collections import deque
-from collections.abc import Callable, Mapping, Set
+from collections.abc import Callable, Iterator, Mapping, Set
 from contextlib import suppress
+from datetime import datetime, time
 from enum import Enum
 from typing import Any, Final
 from weakref import WeakKeyDictionary
@@ -67,6 +68,32 @@ def round_trip(value: object, shape: Shape) -> tuple[Any, Any]:
         if by_name == data:
             raise
     return by_name, _faithful_copy(value, by_name, shape)
+
+
+def sendable(value: object) -> Any:
+    """Return a message or an answer as plain JSON. Raise `InvalidValue` if that would lose a time zone."""
+    data = plain_json(value)
+    for part in parts_of(value):
+        zone = part.tzinfo if isinstance(part, datetime | time) else None
+        if zone is not None and zone.utcoffset(None) is None:
+            raise InvalidValue(
+                f"a time in the zone {zone} would reach the task with a fixed offset. Send it in UTC, with "
+                "astimezone(datetime.UTC), and the zone's name in a separate field"
+            )
+    return data
+
+
+def parts_of(value: object) -> Iterator[object]:
+    """Yield a value without cycles, and everything inside it."""
+    pending = [value]
+    while pending:
+        part = pending.pop()
+        yield part
+        members = fields_of(part) or part
+        if isinstance(members, Mapping):
+            pending += (*members, *members.values())
+        elif isinstance(members, list | tuple | deque | Set):
+            pending += members
 
 
 def schema_of(hint: Any) -> dict[str, Any]:
