@@ -34,6 +34,15 @@ def test_a_task_runs_only_after_a_successful_retry(cli, store, failed) -> None:
     assert states(store, "purge", "report") == ["done", "done"]
 
 
+def test_the_first_id_leads_to_a_retry_that_has_failed_too(cli, store, failed) -> None:
+    cli("retry", "backup")
+    assert "already" in cli("retry", "backup", code=1).output
+    cli(*DRAIN, *UNLESS_BACKUP)
+    cli("retry", "backup")
+    cli(*DRAIN, "cat")
+    assert states(store, "purge") == ["done"]
+
+
 def test_the_answer_waives_only_the_failure_that_the_question_named(store) -> None:
     def fail(task_id):
         lease = store.claim("q", "w", kinds=[task_id])

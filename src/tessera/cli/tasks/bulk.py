@@ -166,6 +166,7 @@ def requeue_many(
         if result.passed_over and is_for_people:  # programs expect each id in `requeued` or `passed_over`
             # A done coding task may have failed in a later round or landing. Retry that one instead.
             parts = next_steps.failed_parts(store, result.passed_over)
+            parts |= next_steps.failed_retries(store, result.passed_over.keys() & set(selection["task_ids"]))
             for task_id in parts:
                 del result.passed_over[task_id]
             result = _apply("retry", requeue, list(parts.values()), result)

@@ -57,6 +57,17 @@ def failed_parts(store: Tessera, task_ids: Iterable[str]) -> dict[str, str]:
     return {task_id: retry_id for task_id, retry_id in retry_ids.items() if retry_id and retry_id != task_id}
 
 
+def failed_retries(store: Tessera, task_ids: Iterable[str]) -> dict[str, str]:
+    """Return the id of the latest retry of each task, if that has failed too."""
+    latest = {}
+    for task_id in task_ids:
+        with suppress(TesseraError):  # the command reports its own result
+            task = store.task(task_id, follow=True)
+            if task.task_id != task_id and task.state == "dead":
+                latest[task_id] = task.task_id
+    return latest
+
+
 def own_id(store: Tessera, task_id: str, dead: str) -> str:
     """Return the id to suggest for retrying the failed task `dead`, which belongs to the work of `task_id`.
 
