@@ -18,7 +18,7 @@ from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.durable import InvalidValue
 from tessera.durable.arguments import describe
 from tessera.durable.declaration import Parameters
-from tessera.testing import run_task
+from tessera.testing import run_task, temporary_store
 from tests.durable.generated_arguments import Patch, case, observed
 from tests.erasure.conftest import url  # noqa: F401 - a fixture
 from tests.support.engines import ENGINES
@@ -202,3 +202,26 @@ def test_rows_share_their_layout_and_plain_arguments_need_none(pipeline):
 
     assert len(task.child(([TRANSFER] * 10_000,), {})["layout"]) < 100
     assert "layout" not in task.child(([{"a": 1, "b": [0.5]}],), {})
+
+
+def test_a_message_keeps_its_key_order_also_in_an_export(pipeline):
+    def flow(context):
+        return list(context.receive(dict[str, Any]))
+
+    pipeline.enqueue(flow)
+    for message in (TRANSFER, dict(sorted(TRANSFER.items()))):
+        pipeline.handle.send(message, key="once")
+    with temporary_store(pipeline.world) as store:
+        store.import_lines(list(pipeline.store.export()))
+        task = tessera.App(store).task(flow)
+        task.app.worker().run_once()
+
+        assert task.handle(pipeline.handle.task_id).result(timeout=0) == list(TRANSFER)
+
+
+def test_a_message_that_would_lose_its_zone_is_refused(pipeline):
+    pipeline.enqueue(lambda: None)
+
+    with pytest.raises(InvalidValue, match="Europe/Berlin would reach the task with a fixed offset"):
+        pipeline.handle.send({"times": [Patch(at=BERLIN)]})
+    pipeline.handle.send(BERLIN.astimezone(ZoneInfo("UTC")))

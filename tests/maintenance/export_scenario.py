@@ -158,7 +158,14 @@ class Scenario:
 
     def _tasks(self) -> None:
         store = self.store
-        spec = dict(title="A title", traceparent=TRACE, uses=["api"], alone=["path:src/a"], **sample_facts())
+        spec = dict(
+            title="A title",
+            traceparent=TRACE,
+            layout="[{}]",
+            uses=["api"],
+            alone=["path:src/a"],
+            **sample_facts(),
+        )
         lease = self.lease(
             "rich", "work", **spec, unique_key="once", unique_seconds=0.000_249, labels={"a": "b"}
         )

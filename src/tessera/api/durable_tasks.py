@@ -15,7 +15,7 @@ from typing import Any
 from tessera import models
 from tessera.api.blobs import _joined
 from tessera.core.canonical_json import ordered_json
-from tessera.core.errors import Forbidden, NotFound
+from tessera.core.errors import Forbidden, InvalidRequest, NotFound
 from tessera.core.limits import PAGE_DEFAULT, PAGE_MAX
 from tessera.core.names import DEFAULT_MAILBOX
 
@@ -558,17 +558,38 @@ class DurableTaskMethods:
 
 def step_key(store: DurableTaskMethods, task_id: str, name: str) -> str:
     """Return the key of a task's last step with this name or key. Raise `NotFound` if it has none."""
-    keys = []
+    return _steps_named(store, task_id, name)[-1].key
+
+
+def rerun_key(store: DurableTaskMethods, task_id: str, name: str) -> str:
+    """Return the key of the step from which to run a task again, given that step's name or key.
+
+    Raises:
+        NotFound: The task has no such step.
+        InvalidRequest: Several calls have the name. Failed tries before the last do not count.
+    """
+    *earlier, last = _steps_named(store, task_id, name)
+    finished = [step for step in earlier if step.error is None]
+    if finished:
+        raise InvalidRequest(
+            f"{len(finished) + 1:,} steps are named {name!r}, so pass a key: {finished[0].key} for the "
+            f"first, or {last.key} for the last. See `tessera steps {task_id} --json`"
+        )
+    return last.key
+
+
+def _steps_named(store: DurableTaskMethods, task_id: str, name: str) -> list[models.Step]:
+    steps = []
     cursor = 0
     more = True
     while more:
         page = store.steps(task_id, after=cursor, limit=PAGE_MAX)
-        keys += [step.key for step in page.steps if step.kind != "internal" and name in (step.name, step.key)]
+        steps += [step for step in page.steps if step.kind != "internal" and name in (step.name, step.key)]
         cursor = page.cursor
         more = page.more
-    if not keys:
+    if not steps:
         raise NotFound(f"task {task_id} has no step {name!r}: see `tessera steps {task_id}`")
-    return keys[-1]
+    return steps
 
 
 def visible_doubts(store: DurableTaskMethods, task_id: str) -> models.Doubts:

@@ -194,9 +194,11 @@ def request_json(operation: str, fields: object) -> bytes:
     """Encode the request `fields` of an operation as JSON.
 
     Keys are sorted, except in requests that ask questions. These may include a JSON Schema for a person's
-    answer, and the order of its keys sets the order of the form fields in the web UI.
+    answer, and the order of its keys sets the order of the form fields in the web UI. A message keeps its
+    order too.
     """
-    return ordered_json(fields) if operation in ("ask", "park", "update_waits") else strict_json(fields)
+    is_ordered = operation in ("ask", "park", "update_waits", "send_message")
+    return ordered_json(fields) if is_ordered else strict_json(fields)
 
 
 def encode_with_models(fields: Any) -> bytes:

@@ -507,10 +507,22 @@ class App(BaseApp):
                 f"the app already has a task named {task.name}, in {earlier.function.__module__}. Rename "
                 "one function, or write @app.task(name=...)"
             )
+        self._check_locks(task)
         task_packages.add(caller.f_globals.get("__name__", "").partition(".")[0])
         self._declarations[task.name] = task
         self._tasks[task.name] = Task(self, task)
         return self._tasks[task.name]
+
+    def _check_locks(self, task: Declaration) -> None:
+        """Raise `ValueError` if a function in another queue declares one of this task's locks."""
+        locks = set(task.fields.get("alone", ()))
+        for other in self._declarations.values() if locks else ():
+            shared = locks.intersection(other.fields.get("alone", ()))
+            if shared and other.queue != task.queue and other.name != task.name:
+                raise ValueError(
+                    f"task {task.name}: {other.name} also locks {min(shared)}, but a lock applies only "
+                    f"within one queue. Use the queue {other.queue} for both, or app.limit with at_once=1"
+                )
 
     def _served(self, queues: str | Iterable[str] | None) -> list[str]:
         if queues is None:

@@ -88,7 +88,7 @@ class BaseTask(Generic[P, R]):
         self._declaration = declaration
         self._options = given or {}
         self._connection = self._options.get("connection")
-        self._fields = declaration.fields | options.spec_fields(self._options)
+        self._fields = options.combined(declaration.fields, declaration.budget, self._options)
         self.__doc__ = declaration.function.__doc__
 
     def __repr__(self) -> str:
@@ -132,12 +132,13 @@ class BaseTask(Generic[P, R]):
                 priority: From -1,000 to 1,000. Higher priorities start first.
                 uses: The limits or resources that the task uses. They replace the declared ones, except that
                     declared limits from `App.limit` stay unless you name another such limit or pass `[]`.
-                alone: Resources on which the task holds an exclusive lock while it runs.
+                alone: Resources on which the task holds an exclusive lock while it runs, besides the
+                    declared ones.
                 effect_class: The task's allowed side effects, such as "read" or "write-repo".
                 cancel_after: Cancel the task if it has not ended this long after it was enqueued.
                 unique_for: How long to keep skipping duplicates after the task has succeeded.
                 budget_usd: The dollars that the task and its children may spend before a person is asked.
-                budget_tokens: The same limit in tokens. Either option replaces the whole declared budget.
+                budget_tokens: The same limit in tokens. A declared limit in the other unit stays.
                 connection: Your connection to the store's PostgreSQL database, from psycopg, SQLAlchemy or
                     Django. The task is enqueued only if its transaction commits.
 
@@ -163,6 +164,11 @@ class BaseTask(Generic[P, R]):
             raise ValueError(
                 f"{where}: .options(queue=...) would bypass the task's `at_once` or `per_minute` limit, "
                 f"which applies only in queue {declared.queue}. For a limit across queues, use app.limit"
+            )
+        if declared.fields.get("alone") and task._fields["queue"] != declared.queue:
+            raise ValueError(
+                f"{where}: .options(queue=...) would bypass the task's lock, which applies only in queue "
+                f"{declared.queue}. For a lock across queues, use app.limit with at_once=1"
             )
         return task
 

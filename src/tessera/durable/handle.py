@@ -16,8 +16,7 @@ from typing import Any, Final, Generic, Literal, TypeVar
 import msgspec
 
 from tessera import models
-from tessera.api.durable_tasks import step_key
-from tessera.core.documents.plain_json import plain_json
+from tessera.api.durable_tasks import rerun_key
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.names import DEFAULT_MAILBOX, STOP_MAILBOX
@@ -30,6 +29,7 @@ from tessera.durable.history.entries import RESULT
 from tessera.durable.scheduling.loop_hooks import current_run
 from tessera.durable.stored import results
 from tessera.durable.stream_reader import Stream, respond
+from tessera.durable.validation import values
 from tessera.worker import Failed
 from tessera.worker.outages import Outage
 
@@ -131,6 +131,7 @@ class Handle(Generic[R]):
         Raises:
             InvalidState: The task has ended, or has 1,000 unread messages.
             InvalidRequest: The task is waiting for a message of another type.
+            InvalidValue: The message is not data, or has a time whose zone is not a fixed offset.
             IdempotencyConflict: The key was used for a different message.
             NotFound: The task does not exist.
         """
@@ -139,7 +140,7 @@ class Handle(Generic[R]):
         )
         if key is None:  # the client can then repeat the request safely
             key = self._app._connection.runtime.new_id("m_")
-        self._app.store.send_message(self._task_id, plain_json(value), mailbox=mailbox, key=key)
+        self._app.store.send_message(self._task_id, values.sendable(value), mailbox=mailbox, key=key)
 
     async def send_async(self, value: Any, *, mailbox: str = DEFAULT_MAILBOX, key: str | None = None) -> None:
         """Send the task a message as `send` does, without blocking the event loop.
@@ -225,7 +226,7 @@ class Handle(Generic[R]):
         is_own = self._includes(question.task_id) if children else question.task_id == self._view().task_id
         if not is_own or question.purpose != "general":
             raise NotFound("the question does not exist. For one about a budget, call allow_budget")
-        self._app.store.answer(question_id, plain_json(value), worker=by)
+        self._app.store.answer(question_id, values.sendable(value), worker=by)
 
     async def answer_async(
         self, question_id: str, value: Any, *, by: str | None = None, children: bool = False
@@ -372,18 +373,19 @@ class Handle(Generic[R]):
 
         Args:
             from_step: The name or key of the first step to run again. The results that were recorded before
-                it are reused. If steps share the name, the last one is meant. Default: reuse none.
+                it are reused. Default: reuse none.
 
         Returns:
             A handle for the new task.
 
         Raises:
             NotFound: The task or the step does not exist.
+            InvalidRequest: Several steps have the name.
         """
         refuse_in_task("call rerun inside a step: each replay would start another task")
         store = self._app.store
         task_id = self._view().task_id
-        key = None if from_step is None else step_key(store, task_id, from_step)
+        key = None if from_step is None else rerun_key(store, task_id, from_step)
         return Handle(self._app, self._task, store.rerun(task_id, key))
 
     def result(self, timeout: float | None = None) -> R:

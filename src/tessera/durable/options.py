@@ -160,6 +160,19 @@ def spec_fields(options: Mapping[str, Any]) -> dict[str, Any]:
     return needs.request_fields(fields)
 
 
+def combined(
+    declared: Mapping[str, Any], declared_budget: Mapping[str, Any], options: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Return the fields of a call whose `options` remove no declared lock, and no other unit's budget."""
+    given = spec_fields(options)
+    fields = {**declared, **given}
+    if "alone" in given:
+        fields["alone"] = list(dict.fromkeys([*declared.get("alone", ()), *given["alone"]]))
+    if not given.keys().isdisjoint(BUDGET_NAMES):
+        return {**declared_budget, **fields}
+    return fields
+
+
 def batches(specs: list[dict[str, Any]]) -> Iterator[list[dict[str, Any]]]:
     """Split the fields of tasks into lists that each fit in one request."""
     while specs:

@@ -1,8 +1,8 @@
 """The entry types of the export format. Each line of an export file is one entry.
 
-Readers reject unknown fields and entry types, so any change to the format must increment `FORMAT`. Give every
-new field a default, so that older files can still be read. A new field of a queue, a budget or a task
-needs no new format if it is exported only when it is set: a release that lacks it rejects it by name.
+Readers reject unknown fields and entry types. A new field that is exported only when it is set needs no new
+format, because a release that lacks it rejects it by name. Any other change must increment `FORMAT`. Give
+every new field a default, so that older files can still be read.
 
 Format 1 covers only tasks, notes and records. Fields added in format 2 default to `UNSET`, which omits them
 from the file.
@@ -301,7 +301,7 @@ class GroupsEntry(Model, frozen=True, tag="groups"):
 
 
 class MessageEntry(Model, frozen=True, tag="message"):
-    """A message that was sent to a task."""
+    """A message that was sent to a task. `value_json` has its exact text, unless that is canonical JSON."""
 
     task_id: KnownId
     number: Version
@@ -310,6 +310,7 @@ class MessageEntry(Model, frozen=True, tag="message"):
     sent_at: str
     is_received: bool
     value: Document
+    value_json: str | UnsetType = UNSET
 
 
 class BudgetEntry(Model, frozen=True, tag="budget"):

@@ -62,6 +62,7 @@ from tessera.queue.rows import QueueRow
 from tessera.queue.schedules.models import Missed, Overlap
 from tessera.queue.state import removed_tasks, tasks
 from tessera.queue.steps import recorded_steps
+from tessera.queue.waits import mailboxes
 from tessera.retention.rows import CostRow
 from tessera.storage.port import Transaction
 
@@ -281,8 +282,9 @@ class _Reader:
         for cursor, row in self._numbered_rows("exported_messages"):
             sent_at = rfc3339(row.sent_at)
             is_received = bool(row.is_received)
+            exact = UNSET if row.value == mailboxes.canonical_value(row.value) else row.value
             entry = MessageEntry(
-                row.task_id, row.number, row.mailbox, row.key, sent_at, is_received, raw(row.value)
+                row.task_id, row.number, row.mailbox, row.key, sent_at, is_received, raw(row.value), exact
             )
             yield cursor, [entry]
 

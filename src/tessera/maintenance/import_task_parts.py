@@ -27,7 +27,6 @@ from tessera.core.limits import (
     BRIEF_BYTES_MAX,
     CHUNK_BYTES_MAX,
     INPUT_BYTES_MAX,
-    MESSAGE_VALUE_BYTES_MAX,
     OUTPUT_BYTES_MAX,
     RECORD_BYTES_MAX,
     SECOND_US,
@@ -35,7 +34,7 @@ from tessera.core.limits import (
     UPLOAD_SECONDS,
     USAGE_BYTES_MAX,
 )
-from tessera.core.models import optional_document
+from tessera.core.models import optional_document, raw
 from tessera.core.names import EFFECT_RANK
 from tessera.core.purposes import Subject
 from tessera.core.states import DEAD, DONE, ENDED, INPUT, STATE_NUMBER
@@ -70,6 +69,7 @@ from tessera.queue.state import briefs, removed_tasks, stored_results
 from tessera.queue.steps import recorded_steps
 from tessera.queue.steps.models import NewStep
 from tessera.queue.steps.rows import StepBlobRow
+from tessera.queue.waits import mailboxes
 from tessera.retention.receipt_log import ReceiptWriter
 from tessera.storage import old_markers
 
@@ -308,7 +308,7 @@ class TaskParts:
         return bool(rows)
 
     def _message(self, entry: MessageEntry) -> bool:
-        value = canonical(entry.value, "value", MESSAGE_VALUE_BYTES_MAX)
+        value = mailboxes.accepted_value(raw(entry.value_json) if entry.value_json else entry.value)
         sent_at = instant(entry.sent_at, "sent_at")
         known = self._plan.tx.all(
             "stored_messages", task_id=entry.task_id, number=entry.number, key=entry.key

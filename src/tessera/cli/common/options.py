@@ -547,7 +547,7 @@ task = click.argument("task_id", metavar="TASK", type=TASK_ID)
 from_step = click.option(
     "--from-step",
     metavar="NAME_OR_KEY",
-    help="Reuse the results recorded before this step. If steps share the name, the last one is meant.",
+    help="Reuse the results recorded before this step. If steps share the name, pass a key.",
 )
 queue_filter = click.option(
     "--queue", metavar="QUEUE", shell_complete=complete_queues, help="Only this queue."

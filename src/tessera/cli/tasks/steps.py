@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 import msgspec
 
-from tessera.api.durable_tasks import step_key, visible_doubts
+from tessera.api.durable_tasks import rerun_key, step_key, visible_doubts
 from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.errors import Forbidden, NotFound
@@ -138,7 +138,7 @@ def rerun(store: Tessera, emit: Any, task_id: str, from_step: str | None) -> Non
 
 def run_copy(store: Tessera, emit: Any, task_id: str, from_step: str | None) -> None:
     """Enqueue a copy of a task that reuses its results before `from_step`, and print the copy's id."""
-    key = None if from_step is None else step_key(store, task_id, from_step)
+    key = None if from_step is None else rerun_key(store, task_id, from_step)
     emit(Enqueued(store.rerun(task_id, key)))
 
 

@@ -12,6 +12,9 @@ from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Final
 
+import msgspec
+from msgspec import Raw
+
 from tessera.access.grants import Caller, may_start, reject_workspace_queue
 from tessera.core.canonical_json import canonical, json_text
 from tessera.core.errors import IdempotencyConflict, InvalidRequest, InvalidState
@@ -45,13 +48,13 @@ def send_message(tx: Transaction, runtime: Runtime, caller: Caller, request: Sen
     Messages are kept in order until the task receives them, and go to its replacement if it is requeued. A
     message never answers a question. Repeating a request with the same `key` returns the first response.
     """
-    value = canonical(request.value, "value", MESSAGE_VALUE_BYTES_MAX)
+    value = accepted_value(request.value)
     current_id = lineages.current(tx, tasks.writable_task(tx, caller, request.task_id)).task_id
     task = tasks.writable_task(tx, caller, current_id)
     reject_workspace_queue(tasks.queue_of(tx, task).workspace_id)
     may_start(caller, task.effect)
     if request.key and (earlier := tx.one("message_keyed", serial=task.serial, key=request.key)):
-        if (earlier.mailbox, earlier.value) != (request.mailbox, value):
+        if earlier.mailbox != request.mailbox or canonical_value(earlier.value) != canonical_value(value):
             raise IdempotencyConflict("the key was already used for a different message: use a new key")
         return MessageSent(earlier.number, rfc3339(earlier.sent_at))
     if task.state in ENDED:
@@ -81,6 +84,17 @@ def send_message(tx: Transaction, runtime: Runtime, caller: Caller, request: Sen
         suspensions.wake(tx, task, caller.key_id)
     runtime.crash_point("send_message.written")
     return MessageSent(number, rfc3339(tx.now))
+
+
+def accepted_value(document: Raw) -> str:
+    """Validate a message, and return it as compact JSON that keeps the order of its keys."""
+    canonical(document, "value", MESSAGE_VALUE_BYTES_MAX)
+    return msgspec.json.encode(msgspec.json.decode(document)).decode()
+
+
+def canonical_value(value: str) -> str:
+    """Return a stored message as canonical JSON."""
+    return canonical(value.encode(), "value", MESSAGE_VALUE_BYTES_MAX)
 
 
 def task_messages(
