@@ -16,6 +16,7 @@ from inspect import Parameter
 from typing import Any, Final
 
 from tessera import models
+from tessera.core.annotations import signature_of
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import InvalidRequest
 from tessera.durable import options
@@ -167,7 +168,7 @@ class Parameters:
         self._name = name
         self._namespace = namespace
         self._owner = underlying(function)
-        self._full_signature = inspect.signature(function)
+        self._full_signature = signature_of(function)
         self.is_async = is_async(function)
         self._check_kind()
         self._context = self._find_context()

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import inspect
 import os
 import platform
 import signal
@@ -20,6 +19,7 @@ from typing import Any, Final, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from tessera.core.annotations import signature_of
 from tessera.core.errors import TesseraError
 from tessera.core.limits import WORKER_CHARS_MAX
 from tessera.core.locations.store_urls import Where
@@ -372,7 +372,7 @@ def _collecting_garbage_after(objects: int) -> Iterator[None]:
 
 def _check_signature(handler: Handler) -> None:
     try:
-        signature = inspect.signature(handler, follow_wrapped=False)
+        signature = signature_of(handler, follow_wrapped=False)
     except ValueError:  # some built-in functions have no signature
         return
     try:

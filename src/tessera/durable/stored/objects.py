@@ -23,6 +23,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from tessera.core.annotations import annotations_of
 from tessera.core.documents.plain_json import fields_of
 from tessera.durable.validation.hints import evaluate
 
@@ -112,8 +113,8 @@ def _struct_fields(kind: Any) -> dict[str, Field]:
 def _field(kind: Any, name: str, key: str, default: Any, factory: Any = None) -> Field:
     hint = Any
     with suppress(Exception):  # evaluating an annotation can raise anything
-        owner = next(base for base in kind.__mro__ if name in inspect.get_annotations(base))
-        hint = evaluate(inspect.get_annotations(owner)[name], owner, {})
+        owner = next(base for base in kind.__mro__ if name in annotations_of(base))
+        hint = evaluate(annotations_of(owner)[name], owner, {})
     if not callable(factory):
         is_required = default is dataclasses.MISSING or default is msgspec.NODEFAULT
         factory = None if is_required else lambda: default
