@@ -1,7 +1,8 @@
-"""Loggers that redact secrets, whichever handlers an application installs."""
+"""Loggers that redact secrets, whichever handlers an application installs, and that stay enabled."""
 
 from __future__ import annotations
 
+from functools import cache
 from typing import TYPE_CHECKING, Any, cast
 
 if TYPE_CHECKING:
@@ -28,8 +29,21 @@ def get_logger(name: str) -> Logger:
     import logging
 
     standard = logging.getLogger(name)
-    standard.addFilter(redact_record)
+    if redact_record not in standard.filters:
+        standard.addFilter(redact_record)
+        standard.__class__ = _never_disabled(cast("type", type(standard)))
     return standard
+
+
+@cache
+def _never_disabled(logger_class: type) -> type[Logger]:
+    """Return a subclass that ignores `disabled`. Levels, handlers and filters still apply.
+
+    By default, `dictConfig` and `fileConfig` disable every existing logger that they do not name. They can
+    run at any time, even inside a task, and would hide all later failures.
+    """
+    disabled = property(lambda logger: False, lambda logger, value: None)
+    return type(logger_class.__name__, (logger_class,), {"disabled": disabled})
 
 
 def redact_record(record: LogRecord) -> bool:

@@ -422,7 +422,8 @@ class Attempt:
         if children.caused(error, self.held.lease):
             output = children.blame(output, self._state.handled_children)
         report = await self._submit_failure(why, retry=retry, output=output or None)
-        return replace(report, traceback=text)
+        is_shown = traced is not None and failures.is_free_of_secrets(text, self.held.lease.brief)
+        return replace(report, traceback=text, exception=traced if is_shown else None)
 
     async def _submit_failure(self, why: str, *, retry: bool = True, output: Any = None) -> Report:
         error = failures.storable_error(why, self.held.lease.brief)

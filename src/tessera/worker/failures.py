@@ -75,6 +75,19 @@ def format_traceback(error: BaseException, brief: object = None) -> str:
     return _without_middle(redacted(text, brief), TRANSCRIPT_ENTRY_BYTES_MAX)
 
 
+def is_free_of_secrets(traceback: str, brief: object) -> bool:
+    """Return True if redaction finds nothing in a result of `format_traceback`, or in the task's input.
+
+    Only then may log handlers get the exception itself. They can read its message and its frames' variables.
+    """
+    try:
+        text = msgspec.json.encode(brief).decode()
+    except (TypeError, ValueError, RuntimeError):  # the handler has put other objects into its input
+        return False
+    is_whole = len(text) <= _REDACTED_BYTES_MAX and _OMISSION.decode() not in traceback
+    return is_whole and redaction.MARK not in traceback and redacted(text, brief) == text
+
+
 def advice_for(traceback: str) -> str:
     """Return text to append to an error whose traceback shows a known mistake, or an empty string."""
     return (

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import logging
 import sys
-from typing import Any, Protocol
+from collections.abc import Callable
+from typing import Any, Final, Protocol
 
 from msgspec import Struct
 
 from tessera.core.errors import TesseraError
 from tessera.core.loggers import get_logger
+from tessera.core.text.safe_text import visible
 from tessera.queue.models import Lease, Receipt
 
 log = get_logger("tessera.worker")
+TRACEBACK: Final = "tessera_traceback"  # in a log record's `extra`, beside `exc_info`
 
 DONE = "done"
 FAILED = "failed"
@@ -40,6 +43,7 @@ class Report(Struct, frozen=True):
         result_lost: True if the handler produced a result but the store never confirmed it.
         output: The handler's return value if the task is done, otherwise None.
         traceback: The traceback of the handler's exception, with secrets redacted. May be empty.
+        exception: That exception, for error trackers. None if it or the task's input contains a secret.
     """
 
     lease: Lease
@@ -50,6 +54,7 @@ class Report(Struct, frozen=True):
     result_lost: bool = False
     output: Any = None
     traceback: str = ""
+    exception: BaseException | None = None
 
 
 class Listener(Protocol):
@@ -76,10 +81,34 @@ class Listener(Protocol):
         """
 
 
-def log_fields(report: Report) -> dict[str, object]:
-    """Return the `extra` attributes for an attempt's log record."""
+def log_level(report: Report) -> int:
+    """Return the level at which to log an attempt. Error trackers collect ERROR, which a retry is not."""
+    is_final_failure = report.word == FAILED and report.receipt is not None and report.receipt.state == "dead"
+    if is_final_failure or report.result_lost:
+        return logging.ERROR
+    return logging.WARNING if report.word in (FAILED, LOST) else logging.INFO
+
+
+def log_attempt(report: Report, line: str, write: Callable[..., None] = log.log) -> None:
+    """Log a line about an attempt, with its fields and any traceback. `write` is called like `Logger.log`."""
+    level = log_level(report)
     fields = {name: getattr(report.lease, name) for name in ("task_id", "queue", "kind")}
-    return fields | {"attempt": report.lease.attempts, "outcome": report.word}
+    fields |= {"attempt": report.lease.attempts, "outcome": report.word}
+    traceback = visible(report.traceback.rstrip())
+    if level == logging.ERROR and report.exception is not None:
+        write(level, line, exc_info=report.exception, extra=fields | {TRACEBACK: traceback})
+    else:
+        write(level, f"{line}\n{traceback}" if traceback else line, extra=fields)
+
+
+def _with_own_traceback(record: logging.LogRecord) -> bool:
+    """Make formatters print an attempt's stored traceback, which omits the worker's frames."""
+    if (traceback := vars(record).pop(TRACEBACK, None)) and record.exc_info:
+        record.exc_text = traceback
+    return True
+
+
+log.addFilter(_with_own_traceback)
 
 
 def announce(line: str) -> None:
@@ -100,27 +129,15 @@ class Log:
     def settled(self, report: Report) -> None:
         """Log how an attempt ended.
 
-        Failures and lost leases are logged as warnings, with any traceback. Other outcomes are logged at INFO
-        level.
+        A task's final failure and a result that could not be submitted are logged as errors. Other failures
+        and lost leases are warnings, and the remaining outcomes have the level INFO.
         """
-        is_routine = report.word not in (FAILED, LOST)
-        if is_routine and not log.isEnabledFor(logging.INFO):
+        if not log.isEnabledFor(log_level(report)):
             return
         lease = report.lease
-        why = f": {report.why}" if report.why else ""
-        if report.traceback:
-            why += f"\n{report.traceback.rstrip()}"
-        log.log(
-            logging.INFO if is_routine else logging.WARNING,
-            "%s: %s (%s, attempt %d, %.1f s)%s",
-            report.word,
-            lease.task_id,
-            lease.kind,
-            lease.attempts,
-            report.seconds,
-            why,
-            extra=log_fields(report),
-        )
+        details = f"{lease.kind}, attempt {lease.attempts}, {report.seconds:.1f} s"
+        why = report.why and f": {report.why}"
+        log_attempt(report, f"{report.word}: {lease.task_id} ({details}){why}")
 
     def cannot_claim(self, trouble: TesseraError) -> None:
         """Log a warning that a claim failed and will be retried."""

@@ -22,6 +22,7 @@ from click.core import ParameterSource
 
 from tessera.cli.common import new_stores, options
 from tessera.cli.common.options import Terminated
+from tessera.cli.workers import app_logging
 from tessera.cli.workers.reporter import TerminalReporter
 from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
@@ -68,6 +69,8 @@ def work_on_app(address: str, queues: tuple[str, ...], runtime: Runtime) -> None
     reporter = TerminalReporter(params["quiet"], log.log)
     if not log.hasHandlers():
         ctx.with_resource(monitoring.log_to_stderr())
+        if not params["quiet"]:
+            ctx.with_resource(app_logging.showing_own_info())
     monitoring.start()
     served = queues or app.queues
     parallel = params["parallel"] if "parallel" in typed else PARALLEL_DEFAULT
@@ -255,7 +258,8 @@ def _set_up_django(settings: str) -> None:
     import django
 
     os.environ[_DJANGO_VARIABLE] = settings
-    django.setup()
+    with app_logging.keeping_loggers_enabled():
+        django.setup()
 
 
 def _try_django_setup(settings: str) -> None:

@@ -15,7 +15,7 @@ from typing import Any
 import click
 
 from tessera.core.errors import TesseraError
-from tessera.core.text.safe_text import shortened, visible
+from tessera.core.text.safe_text import shortened
 from tessera.queue.models import Lease
 from tessera.worker import Context, Release, Report, reports
 from tessera.worker.attempt import Handler
@@ -24,10 +24,15 @@ from tessera.worker.command_handler import LINE_CHARS, how_holder_ended
 warn = partial(click.echo, err=True)
 
 
+def _print(level: int, line: str, **options: Any) -> None:
+    traceback = options.get("extra", {}).get(reports.TRACEBACK)
+    warn(f"{line}\n{traceback}" if traceback else line)
+
+
 class TerminalReporter:
     """A worker listener that prints one line per attempt."""
 
-    def __init__(self, quiet: bool, log: Callable[..., None] = lambda _, line, **__: warn(line)) -> None:
+    def __init__(self, quiet: bool, log: Callable[..., None] = _print) -> None:
         """Create a reporter. `log` is called like `Logger.log`, and by default prints only the message."""
         self._log = log
         self._quiet = quiet
@@ -71,15 +76,13 @@ class TerminalReporter:
         elif word == reports.DONE and lease.claimed_at > (self._lost_claimed_at or ""):
             self._lost_claimed_at = None
         by_holder = self._agent_outcomes.pop((lease.task_id, lease.attempts), reports.HANDED_BACK)
-        level = logging.WARNING if word in (reports.LOST, reports.FAILED) else logging.INFO
-        if self._quiet and level == logging.INFO:
+        if self._quiet and reports.log_level(report) == logging.INFO:
             return
         if word == reports.HANDED_BACK:
             word = f"{by_holder} by the {self._holder}"
         line = f"{word}: {lease.task_id} ({lease.kind}, attempt {lease.attempts}, {report.seconds:.1f} s)"
         why = report.why and f": {shortened(report.why, LINE_CHARS)}"
-        traceback = report.traceback and f"\n{visible(report.traceback.rstrip())}"
-        self._log(level, f"{line}{why}{traceback}", extra=reports.log_fields(report))
+        reports.log_attempt(report, f"{line}{why}", self._log)
 
     def cannot_claim(self, trouble: TesseraError) -> None:
         """Print that a claim failed and will be retried."""
