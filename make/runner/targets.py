@@ -11,11 +11,11 @@ LARGE = (
     "concurrent_claims_lease_each_task_once or after_mixed_outcomes or several_queues_are_served_by_weight"
 )
 POOLED = "test_st01_compare_and_set.py test_t05_fencing.py test_t27_unique_tasks.py test_t28_schedules.py"
-# Replay reads bytecode, frames and asyncio's internals, which change in every version of Python.
+# Replay reads bytecode, frames, annotations and asyncio's internals, which change in every version of Python.
 REPLAY = under(
     "tests/durable",
-    "test_concurrency.py test_control_flow.py test_missed_calls.py test_replay.py test_self_check.py "
-    "test_similar_calls.py test_step_changes.py test_unwinding.py",
+    "test_concurrency.py test_control_flow.py test_deferred_annotations.py test_missed_calls.py "
+    "test_replay.py test_self_check.py test_similar_calls.py test_step_changes.py test_unwinding.py",
 )
 
 LINT = Check("lint", "make lint")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import collections
 import collections.abc as abc
 import dataclasses
-import inspect
 import sys
 import typing
 from collections.abc import Callable, Mapping
@@ -17,6 +16,7 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
+from tessera.core.annotations import annotations_of
 from tessera.core.documents.plain_json import InvalidValue, is_pydantic
 from tessera.durable.stored.custom import has_codec
 from tessera.durable.validation.hints import Keyed, evaluate
@@ -236,9 +236,9 @@ class _Builder:
 
     def _typed_dict(self, hint: Any, kind: Any) -> Shape:
         record = Record(dict)
-        for name, shape in self._fields(hint, record, kind.__annotations__).items():
+        for name, shape in self._fields(hint, record, annotations_of(kind)).items():
             # `__required_keys__` overlooks a qualifier in an annotation that is a string.
-            text = str(getattr(kind.__annotations__[name], "__forward_arg__", ""))
+            text = str(getattr(annotations_of(kind)[name], "__forward_arg__", ""))
             required = "NotRequired[" not in text and ("Required[" in text or name in kind.__required_keys__)
             record.fields.append(Field(name, name, shape, required))
         return record
@@ -259,8 +259,8 @@ class _Builder:
         shapes = {}
         variables = _variables_by_class(hint)
         for name in names:
-            owner = next((base for base in kind.__mro__ if name in inspect.get_annotations(base)), None)
-            annotation = Any if owner is None else inspect.get_annotations(owner)[name]
+            owner = next((base for base in kind.__mro__ if name in annotations_of(base)), None)
+            annotation = Any if owner is None else annotations_of(owner)[name]
             if isinstance(annotation, str):
                 annotation = typing.ForwardRef(annotation, is_argument=False, is_class=True)
             try:

@@ -22,6 +22,7 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
+from tessera.core.annotations import annotations_of
 from tessera.core.documents.plain_json import InvalidValue, fields_of, plain_json
 from tessera.durable.validation.hints import awaited, closure_of, evaluate, underlying
 from tessera.durable.validation.shape_builder import shape_of
@@ -119,7 +120,7 @@ def return_hint(function: Callable[..., Any]) -> Any:
     if inner not in _return_hints:
         try:
             namespace = closure_of(inner)
-            hint = awaited(evaluate(inspect.get_annotations(inner).get("return", Any), inner, namespace))
+            hint = awaited(evaluate(annotations_of(inner).get("return", Any), inner, namespace))
             shape_of(hint, namespace)
         except Exception:  # evaluating an annotation can raise anything
             hint = Any
