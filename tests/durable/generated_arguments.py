@@ -141,7 +141,8 @@ def model(rng):
             "second_extra": untyped(rng),
             "extra": 1.0,
         }
-        return Patch(at=moment(rng), **dict(rng.sample(list(optional.items()), rng.randrange(6))))
+        fields = dict(rng.sample(list(optional.items()), rng.randrange(6)))
+        return rng.choice([Patch, Patch.model_construct])(at=moment(rng), **fields)  # SDKs do not validate
 
     return Patch, make
 

@@ -101,9 +101,10 @@ class _Reader:
         )
         for name in node.members.keys() & fields.keys():
             assign(result, name, self._value(fields[name], node.members[name]))
-        for name, checksum in node.unset.items():
-            if name in fields and checksum == layout.checksum(fields[name]):
-                getattr(result, "__pydantic_fields_set__", set()).discard(name)
+        set_names = getattr(result, "__pydantic_fields_set__", set())
+        for name in node.unset.keys() & set_names:
+            if node.unset[name] == layout.checksum(getattr(value, name)):
+                set_names.discard(name)
         return result
 
 
