@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import socket
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -42,7 +45,8 @@ def test_remote_service_uses_the_proxy(fake_server, http_response, monkeypatch) 
 
 
 def test_a_socks_proxy_resolves_the_name(monkeypatch) -> None:
-    monkeypatch.setattr("tessera.core.proxies.find_spec", bool)
+    """libcurl needs no further package for it."""
+    monkeypatch.setattr("tessera.core.proxies.find_spec", lambda _: None)
 
     def refuse():
         with proxy.accept()[0] as connection:
@@ -61,6 +65,21 @@ def test_a_socks_proxy_resolves_the_name(monkeypatch) -> None:
             client.queues()
 
     assert b"tessera.example" in request.result()
+    with pytest.raises(InvalidRequest, match="SOCKS support is missing"):
+        tessera.Client("http://tessera.example", "a-key", use_httpx=True)
+
+
+def test_the_system_proxy_has_its_own_exceptions(monkeypatch) -> None:
+    """On macOS, `urllib` reads both from System Settings."""
+    settings = {"exclude_simple": False, "exceptions": ["*.local"]}
+    monkeypatch.setattr("tessera.core.proxies.sys", SimpleNamespace(platform="darwin"))
+    monkeypatch.setattr(urllib.request, "getproxies_environment", dict)
+    monkeypatch.setattr(urllib.request, "getproxies", lambda: {"http": "http://proxy.example:3128"})
+    bypass = partial(urllib.request._proxy_bypass_macosx_sysconf, proxy_settings=settings)
+    monkeypatch.setattr(urllib.request, "proxy_bypass", bypass)
+
+    assert proxy_for("http://studio.local:8787") is None
+    assert proxy_for("http://tessera.example") == "http://proxy.example:3128"
 
 
 @pytest.mark.parametrize(

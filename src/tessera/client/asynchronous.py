@@ -262,7 +262,7 @@ def async_transport(wire: Wire, retry_policy: RetryPolicy, runtime: Runtime) -> 
 
 def _http_for(endpoint: Endpoint, runtime: Runtime) -> Callable[[], AsyncHttp]:
     """Return a function that creates a pool of connections to the service. Import only its library."""
-    proxy = proxy_for(endpoint.url)
+    proxy = proxy_for(endpoint.url, has_socks=not endpoint.needs_httpx)
     if endpoint.needs_httpx:
         from tessera.client.httpx_http import AsyncHttpxHttp
 

@@ -151,7 +151,7 @@ def is_tessera(url: str, runtime: Runtime) -> bool:
 
 def _http_for(endpoint: Endpoint, runtime: Runtime) -> Callable[[], Http]:
     """Return a function that creates a pool of connections to the service. Import only its library."""
-    proxy = proxy_for(endpoint.url)
+    proxy = proxy_for(endpoint.url, has_socks=not endpoint.needs_httpx)
     if endpoint.needs_httpx:
         from tessera.client.httpx_http import HttpxHttp
 

@@ -1,4 +1,4 @@
-"""Choose the proxy for a request from the user's environment.
+"""Choose the proxy for a request from the user's environment, or else from the system's settings.
 
 Requests to loopback addresses never use a proxy. A remote proxy could not reach the service, and it should
 not see the API key.
@@ -20,8 +20,10 @@ SCHEMES: Final = ("http", "https", "socks5", "socks5h")
 LOOPBACK_NAMES: Final = ("127.0.0.1", "localhost")
 
 
-def proxy_for(url: str) -> str | None:
+def proxy_for(url: str, *, has_socks: bool = False) -> str | None:
     """Return the URL of the proxy to use for `url`, or None for a direct connection.
+
+    `has_socks` is for libcurl, which needs no further package for a SOCKS proxy, as httpx does.
 
     Raises `InvalidRequest` if the proxy setting is invalid. The message omits its value, which may contain a
     password.
@@ -32,11 +34,14 @@ def proxy_for(url: str) -> str | None:
         return None
     if sys.platform == "linux" and not any(name.lower().endswith("_proxy") for name in os.environ):
         return None  # Linux has no other proxy settings, and `urllib.request` is slow to import
-    from urllib.request import getproxies
+    from urllib.request import getproxies, getproxies_environment, proxy_bypass
 
     proxies = getproxies()
     name = next((name for name in (parts.scheme, "all") if proxies.get(name)), None)
     if name is None or _bypasses_proxy(host, parts.port, proxies.get("no", "")):
+        return None
+    is_system_proxy = not getproxies_environment()  # on macOS and Windows, with exceptions of its own
+    if is_system_proxy and proxy_bypass(host):
         return None
     proxy = proxies[name].strip()
     proxy = proxy if "://" in proxy else f"http://{proxy}"
@@ -45,7 +50,7 @@ def proxy_for(url: str) -> str | None:
         usable = proxy_parts.scheme in SCHEMES and bool(proxy_parts.hostname) and proxy_parts.port != 0
     except ValueError:  # a non-numeric port or an unclosed bracket
         usable = False
-    if usable and proxy.startswith("socks") and find_spec("socksio") is None:
+    if usable and proxy.startswith("socks") and not has_socks and find_spec("socksio") is None:
         raise InvalidRequest(
             f"{_variable(name)} is a SOCKS proxy, but SOCKS support is missing: {HOW_TO_GET_SOCKS}"
         )
