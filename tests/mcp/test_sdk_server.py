@@ -1,6 +1,7 @@
 """What Tessera's server adds to the MCP SDK: forms, the caller, cancellation and hidden errors."""
 
 import asyncio
+import io
 import json
 import subprocess
 import sys
@@ -8,7 +9,7 @@ import sys
 import pytest
 from mcp import Client, MCPError, types
 
-from tessera.mcp import stdio, tool_server
+from tessera.mcp import message_limits, stdio, tool_server
 from tessera.mcp.declarations import Caller, FormReply, Offer, Result, find
 from tessera.mcp.sdk_server import ToolServer
 from tests.support.team.mcp_client import META
@@ -126,6 +127,54 @@ def test_an_opening_request_gets_the_result_that_the_sdk_would_give(version, met
     assert stdio.opening_result(offer, request, has_handshake=not params) == json.loads(body)["result"]
 
 
+@pytest.mark.parametrize(("modes", "takes_forms"), [({}, True), ({"url": {}}, False), (None, False)])
+def test_elicitation_without_a_mode_means_forms(modes, takes_forms):
+    async def call(caller, name, arguments):
+        return Result(str(caller.takes_forms))
+
+    meta = META | {
+        "io.modelcontextprotocol/clientCapabilities": {} if modes is None else {"elicitation": modes}
+    }
+    request = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": {"name": "t", "_meta": meta}}
+    headers = [
+        (b"mcp-protocol-version", b"2026-07-28"),
+        (b"mcp-method", b"tools/call"),
+        (b"mcp-name", b"t"),
+        (b"accept", b"*/*"),
+        (b"content-type", b"application/json"),
+    ]
+    _, body = asyncio.run(ToolServer(Offer("", list, call)).post(headers, json.dumps(request).encode()))
+
+    assert json.loads(body)["result"]["content"][0]["text"] == str(takes_forms)
+
+
+def call_with(value):
+    """Return a call with its id last, as the TypeScript SDK writes it."""
+    params = f'{{"name":"note","arguments":{{"id":1,"a":{value}}}}}'
+    return f'{{"method":"tools/call","params":{params},"jsonrpc":"2.0","id":9}}'
+
+
+@pytest.mark.parametrize(("items", "limit"), [(300_000, "200,000 lists"), (5_000_000, "4 MiB")])
+def test_a_huge_line_is_refused_without_being_kept(items, limit):
+    stream = io.BytesIO(f"{call_with('[' + '[],' * items + '0]')}\nnext\n".encode())
+    line, following = message_limits.bounded_lines(stream)
+
+    assert (len(line) < 5 << 20, following) == (True, b"next\n")
+    refusal = message_limits.refusal(line)
+    assert refusal["id"] == 9
+    assert limit in refusal["error"]["message"]
+
+
+def test_the_limit_of_levels_is_that_of_the_sdk():
+    deepest, too_deep = (call_with("[" * levels + "1" + "]" * levels) for levels in (197, 198))
+
+    assert message_limits.refusal(deepest.encode()) is None
+    assert types.jsonrpc_message_adapter.validate_json(deepest, by_name=False)
+    assert "200 levels" in message_limits.refusal(too_deep.encode())["error"]["message"]
+    with pytest.raises(ValueError, match="recursion limit"):
+        types.jsonrpc_message_adapter.validate_json(too_deep, by_name=False)
+
+
 @pytest.mark.costly
 def test_every_invalid_message_gets_an_error(tmp_path):
     hello = {
@@ -144,6 +193,8 @@ def test_every_invalid_message_gets_an_error(tmp_path):
             2,
             types.INVALID_REQUEST,
         ),
+        (call_with(f'"{"x" * (5 << 20)}"'), 9, types.INVALID_REQUEST),
+        (call_with("9" * 5_000), 9, types.INVALID_REQUEST),
         (json.dumps({"jsonrpc": "2.0", "id": 3, "method": "ping"}), 3, None),
     ]
     command = [sys.executable, "-m", "tessera", "mcp", "stdio", "--store", str(tmp_path / "store.db")]

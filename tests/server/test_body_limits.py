@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tessera.core.documents import json_size
+from tessera.core.documents.json_size import PARTS_PER_BODY_MAX, check_container_count
 from tessera.core.errors import InvalidRequest
-from tessera.server.http import request_bodies
-from tessera.server.http.request_bodies import PARTS_PER_BODY_MAX, check_container_count
 from tests.server.running import RunningService
 from tests.server.tools import ACCEPT
 
@@ -34,8 +34,8 @@ def count_containers(value: Any) -> int:
 @given(JSON, st.booleans())
 def test_the_brackets_outside_of_strings_are_counted(value: Any, ascii: bool) -> None:
     """The count is exact for any JSON, whatever its strings and keys contain."""
-    structure = request_bodies._without_strings(json.dumps(value, ensure_ascii=ascii).encode())
-    assert request_bodies._count_brackets(structure) == len(structure) == count_containers(value)
+    structure = json_size._brackets(json.dumps(value, ensure_ascii=ascii).encode())
+    assert json_size._count_opening(structure) == len(structure) / 2 == count_containers(value)
 
 
 @pytest.mark.parametrize("body", [b"[]", b"{}", b'{"a":1}', b"[", b"]["])

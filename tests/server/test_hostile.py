@@ -11,7 +11,7 @@ from contextlib import suppress
 
 import pytest
 
-from tessera.server.http.request_bodies import JSON_BODY_BYTES_MAX
+from tessera.core.documents.json_size import JSON_BODY_BYTES_MAX
 from tests.server.raw_requests import head
 from tests.server.running import BackgroundCall, RunningService, read_reply
 

@@ -185,13 +185,26 @@ def test_unsupported_bodies_are_rejected(service: RunningService) -> None:
     ]
     assert codes == [-32700, -32700, -32700, -32600, -32600, -32600, -32600]
     deep = b'{"params": {"a": ' + b"[" * 190_000
-    for body in (rb'{"method": "\ud800"}', deep):
-        assert service.post("/mcp", body, headers=headers).json["error"]["code"] == -32700
+    for body, code in ((rb'{"method": "\ud800"}', -32700), (deep, -32600)):
+        assert service.post("/mcp", body, headers=headers).json["error"]["code"] == code
     noted = {"jsonrpc": "2.0", "method": "notifications/initialized"}
     reply = service.post("/mcp", noted, headers=headers)
     assert (reply.status, reply.body) == (202, b"")
     assert post(service, "resources/list").json["error"]["code"] == -32601
     assert post(service, "tools/list", mcp_protocol_version="1999-01-01").status == 400
+
+
+@pytest.mark.parametrize(
+    ("value", "limit"),
+    [("[" * 250 + "]" * 250, "200 levels"), ("9" * 5_000, "2^53"), ("1234567890.123456789012", "rounded")],
+    ids=["deep", "integer", "fraction"],
+)
+def test_a_refusal_names_the_limit_and_the_request(service: RunningService, value: str, limit: str) -> None:
+    params = f'{{"name": "queues", "arguments": {{"a": {value}}}}}'
+    body = f'{{"jsonrpc": "2.0", "id": "r7", "method": "tools/call", "params": {params}}}'
+    reply = service.post("/mcp", body.encode(), headers=ACCEPT | {"content-type": "application/json"}).json
+    assert reply["id"] == "r7"
+    assert limit in reply["error"]["message"]
 
 
 @pytest.mark.costly

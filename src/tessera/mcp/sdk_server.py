@@ -12,6 +12,7 @@ import json
 import logging
 import sys
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from typing import Any
 
 import anyio
@@ -25,6 +26,7 @@ from mcp.types.version import MODERN_PROTOCOL_VERSIONS
 
 from tessera.core.loggers import get_logger
 from tessera.core.system.asyncio_waits import cancel_all
+from tessera.mcp import message_limits
 from tessera.mcp.declarations import LIST_CACHE_MS, Caller, FormReply, Offer, Result, UnknownTool
 
 log = get_logger("tessera.mcp")
@@ -95,20 +97,22 @@ class ToolServer(Server[Any]):
 async def _valid_messages(lines: AsyncIterator[str], output: Any) -> AsyncIterator[str]:
     """Yield the lines that the SDK can parse, and respond to the others, which it would drop silently."""
     async for line in lines:
-        try:
-            types.jsonrpc_message_adapter.validate_json(line, by_name=False)
-        except ValueError:
-            if line.strip():
-                await output.write(json.dumps(_refusal(line)) + "\n")
-                await output.flush()
+        if not line.strip():
+            continue
+        if refusal := message_limits.refusal(line.encode()) or _refusal_of_invalid(line):
+            await output.write(json.dumps(refusal) + "\n")
+            await output.flush()
         else:
             yield line
 
 
-def _refusal(line: str) -> dict[str, Any]:
-    """Return the error response to an invalid message, with its id if that can be read."""
+def _refusal_of_invalid(line: str) -> dict[str, Any] | None:
+    """Return the error response to an invalid message, with its id if that can be read, or else None."""
+    with suppress(ValueError):
+        types.jsonrpc_message_adapter.validate_json(line, by_name=False)
+        return None
     code = types.INVALID_REQUEST
-    problem = "expected one JSON-RPC message in valid Unicode, nested at most 200 levels deep"
+    problem = "expected one JSON-RPC message in valid Unicode"
     request_id: int | str | None = None
     try:
         match json.loads(line):  # unlike the SDK's parser, this one accepts half of a surrogate pair
@@ -127,7 +131,9 @@ def _caller(context: ServerRequestContext[Any], params: types.CallToolRequestPar
     }
     capabilities = context.session.client_capabilities
     modes = capabilities.elicitation if capabilities else None
-    takes_forms = context.protocol_version in MODERN_PROTOCOL_VERSIONS and bool(modes and modes.form)
+    # A client that declares elicitation without any mode has forms.
+    has_forms = modes is not None and (modes.form is not None or modes.url is None)
+    takes_forms = context.protocol_version in MODERN_PROTOCOL_VERSIONS and has_forms
     replies = {
         key: FormReply(reply.action, reply.content)
         for key, reply in (params.input_responses or {}).items()

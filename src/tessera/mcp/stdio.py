@@ -21,9 +21,11 @@ from typing import Any, Final
 import msgspec
 
 from tessera.mcp.declarations import LIST_CACHE_MS, Offer
+from tessera.mcp.message_limits import bounded_lines
 
 _HANDSHAKES: Final = ("2025-11-25", "2025-06-18")  # protocol revisions that start with `initialize`
 _STATELESS: Final = "2026-07-28"  # the revision without a handshake
+_OPENING_CHARS_MAX: Final = 64 << 10  # a longer message is decoded only after its limits are checked
 _META: Final = "io.modelcontextprotocol/"
 
 
@@ -34,7 +36,8 @@ async def serve(offer: Offer) -> None:
     lines = _stdin_lines()
     handshake: list[str] = []
     async for line in lines:
-        match message := _decoded(line):
+        message: Any = _decoded(line) if len(line) <= _OPENING_CHARS_MAX else None
+        match message:
             case {"method": "notifications/initialized"} if handshake:
                 handshake.append(line)
             case {"id": int() | str()} if result := opening_result(
@@ -121,7 +124,7 @@ async def _stdin_lines() -> AsyncIterator[str]:
 
     def read() -> None:
         with open(sys.stdin.fileno(), "rb", closefd=False) as stdin, suppress(RuntimeError, CancelledError):
-            for line in chain(stdin, [b""]):
+            for line in chain(bounded_lines(stdin), [b""]):
                 asyncio.run_coroutine_threadsafe(lines.put(line), loop).result()
 
     Thread(target=read, name="tessera-mcp-stdin", daemon=True).start()

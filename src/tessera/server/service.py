@@ -20,6 +20,7 @@ from msgspec import Struct
 from tessera.access.grants import Caller, require_admin
 from tessera.api.operations import OPERATIONS
 from tessera.claims.ordered_log import OrderedLog
+from tessera.core.documents.json_size import check_container_count
 from tessera.core.errors import MethodNotAllowed, NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
@@ -39,7 +40,7 @@ from tessera.server.endpoints.public_documents import (
 )
 from tessera.server.http import responses
 from tessera.server.http.request import ClientDisconnected, Request, WaitForDisconnect
-from tessera.server.http.request_bodies import BodyReader, check_container_count
+from tessera.server.http.request_bodies import BodyReader
 from tessera.server.http.request_parsing import (
     check_no_key_in_body,
     check_no_key_in_query,

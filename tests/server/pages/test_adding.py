@@ -95,7 +95,7 @@ def test_a_function_is_started_only_if_a_running_worker_has_it(service, queue, u
     assert "ship" not in ui_client(service.key(queues=[service.queue(f"{queue}-2")])).http.get(ADD).text
     refused = ui.send(ADD, ADD, 400, queue=queue, kind="refnud", text='{"order": 78}')
     assert (marked_field(refused), "one of: refund, ship" in refused.text) == ("kind", True)
-    for text in ("order 78", "[78]"):
+    for text in ("order 78", "[78]", '{"order": 1234567890.123456789012}'):
         assert marked_field(ui.send(ADD, ADD, 400, queue=queue, kind="refund", text=text)) == "text"
 
     ui.send(ADD, ADD, queue=queue, kind="refund", text='{"order": 78}')

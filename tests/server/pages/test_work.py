@@ -83,6 +83,7 @@ def test_a_json_answer_is_stored_as_given(
     refused = ui.send(f"{path}?as=json", path, 400, input='{"a": }')
     assert "is not valid JSON" in refused.text
     assert '{"a": }' in Page(refused.text).text
+    assert "would be rounded" in ui.send(f"{path}?as=json", path, 400, input="1234567890.123456789012").text
     ui.send(f"{path}?as=json", path, input='{"a": [1, null]}')
 
     assert answer(service, task_id) == {"a": [1, None]}

@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from tessera.core.documents.exact_json import document
+from tessera.core.documents.exact_json import settings_document
 from tessera.core.errors import InvalidRequest
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.text.text_decoding import NotText, decoded, encoded_like
@@ -47,7 +47,7 @@ def json_object(path: Path) -> dict[str, Any]:
     """
     text = text_of(path)
     try:
-        settings = document(text) if text.strip() else {}
+        settings = settings_document(text) if text.strip() else {}
     except (ValueError, RecursionError) as error:
         advice = "fix it first. Comments and trailing commas are not allowed"
         raise InvalidRequest(f"{path} is not valid JSON ({error}): {advice}") from error

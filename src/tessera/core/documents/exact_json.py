@@ -7,6 +7,8 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any, Final, NoReturn
 
+from tessera.core.documents.exact_numbers import exact_float
+from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DOCUMENT_FILE_BYTES_MAX
 
 _SPACE: Final = re.compile(r"[ \t\r\n]*")
@@ -17,17 +19,24 @@ _CLOSERS: Final = '}]"'  # a number, unlike these, may continue in the next chun
 def document(text: str) -> Any:
     """Parse exactly one JSON document. Raises `ValueError` or `RecursionError` if it is invalid.
 
-    Duplicate keys are an error, because there is no way to know which value the author intended.
+    Duplicate keys are an error, because there is no way to know which value the author intended. A number
+    that would be rounded raises `InvalidRequest`.
     """
     return decoder.decode(text)
+
+
+def settings_document(text: str) -> Any:
+    """Parse another program's settings as `document` does, but accept numbers with any number of digits."""
+    return json.loads(text, parse_constant=_reject_constant, object_pairs_hook=_object)
 
 
 def json_value(text: str) -> Any:
     """Parse exactly one JSON document. Raises `ValueError` or `RecursionError` if it is invalid.
 
-    This rejects NaN and infinity, but accepts duplicate keys.
+    This rejects NaN and infinity, but accepts duplicate keys. A number that would be rounded raises
+    `InvalidRequest`.
     """
-    return json.loads(text, parse_constant=_reject_constant)
+    return json.loads(text, parse_constant=_reject_constant, parse_float=exact_float)
 
 
 def _reject_constant(word: str) -> NoReturn:
@@ -44,7 +53,9 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return fields
 
 
-decoder: Final = json.JSONDecoder(parse_constant=_reject_constant, object_pairs_hook=_object)
+decoder: Final = json.JSONDecoder(
+    parse_constant=_reject_constant, parse_float=exact_float, object_pairs_hook=_object
+)
 
 
 class DocumentTooLarge(ValueError):
@@ -55,7 +66,7 @@ def documents(read: Callable[[], str]) -> Iterator[tuple[int, Any]]:
     """Yield each document, or each item of a top-level array, with its starting line number.
 
     `read` returns the next chunk of text, or an empty string at the end. Invalid JSON raises `ValueError`
-    with the line number.
+    with the line number, and a number that would be rounded raises `InvalidRequest`.
     """
     return _Documents(read).each()
 
@@ -115,11 +126,19 @@ class _Documents:
                 at = error.pos if error.pos < len(self._buffer.rstrip()) else self._at
                 line = start_line + self._buffer.count("\n", self._at, at)
                 raise ValueError(f"line {line}: {error.msg}") from error
+            except InvalidRequest as error:
+                if self._ends_in_number() and self._read():  # its remaining digits may make it exact
+                    continue
+                raise InvalidRequest(f"line {start_line}: {error.detail}") from error
             except ValueError as error:
                 raise ValueError(f"line {start_line}: {error}") from error
             if end < len(self._buffer) or self._buffer[end - 1] in _CLOSERS or not self._read():
                 self._advance(end)
                 return start_line, value
+
+    def _ends_in_number(self) -> bool:
+        is_within_limit = len(self._buffer) - self._at <= DOCUMENT_FILE_BYTES_MAX
+        return is_within_limit and self._buffer[-1] in "0123456789eE+-"
 
     def _is_cut_off(self, error: json.JSONDecodeError) -> bool:
         """Return True if parsing failed only because reading stopped at the size limit."""

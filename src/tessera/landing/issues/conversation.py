@@ -21,7 +21,8 @@ import msgspec
 
 from tessera.changes import steering
 from tessera.changes.problems import Kind, kind_of
-from tessera.core.errors import NotFound, RateLimited, TesseraError, Unavailable
+from tessera.core.documents.exact_json import json_value
+from tessera.core.errors import InvalidRequest, NotFound, RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.needs import RUN
 from tessera.core.redaction import redact
@@ -274,8 +275,8 @@ def answers_to(asked: Question, text: str) -> list[Any]:
     if kind == "boolean" and word_in(own_words) in _BOOLEANS:
         return [_BOOLEANS[word_in(own_words)]]
     if schema and kind != "string":
-        with suppress(msgspec.DecodeError):
-            return [msgspec.json.decode(own_words.strip("`").removeprefix("json"))]
+        with suppress(ValueError, InvalidRequest):
+            return [json_value(own_words.strip("`").removeprefix("json"))]
     return [own_words] if own_words else []
 
 

@@ -148,7 +148,7 @@ def beginning(head: str) -> list[Any]:
             break
     try:
         return [next(documents(StringIO(head[:end] + "".join(reversed(closers))).read))[1]]
-    except (ValueError, RecursionError, StopIteration):
+    except (ValueError, InvalidRequest, RecursionError, StopIteration):
         return []
 
 

@@ -32,7 +32,7 @@ from tessera.core.loggers import get_logger
 from tessera.core.proxies import is_loopback
 from tessera.core.settings import Settings
 from tessera.core.trace_context import well_formed
-from tessera.mcp import declarations, tool_server
+from tessera.mcp import declarations, message_limits, tool_server
 from tessera.models import Claim, Empty, Model
 from tessera.queue.task_traces import of_tasks
 from tessera.server.http.request import ClientDisconnected, Exchange, Request, WaitForDisconnect
@@ -109,6 +109,8 @@ class Mcp:
         self._host_policy.check(headers)
         check_content_type(headers.get(b"content-type"))
         body = (await self._body(request)).removeprefix(BOM_UTF8)
+        if refusal := message_limits.refusal(body):
+            return Response(HTTPStatus.BAD_REQUEST, PLAIN, msgspec.json.encode(refusal), InvalidRequest.code)
         try:
             message = msgspec.json.decode(body, type=_Message)
         except (ValueError, RecursionError) as error:

@@ -11,18 +11,15 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from tessera.core.documents.json_size import JSON_BODY_BYTES_MAX
 from tessera.core.errors import InvalidRequest, TesseraError, Unavailable, UnsupportedMedia
 from tessera.core.limits import BODY_SECONDS_MAX
 from tessera.server.http.request import Exchange
 from tessera.server.http.request_parsing import Headers
 
-JSON_BODY_BYTES_MAX: Final = 4 << 20
 BODIES_BYTES_MAX: Final = 256 << 20  # total size of all request bodies that the service is reading
 PIECE_SECONDS_MAX: Final = 10  # between two parts of a request's body
 _LENGTH: Final = re.compile(rb"[0-9]{1,18}\Z")
-# Arrays and objects in a JSON body. This is more than the number of coordinate pairs that fit in 1 MiB.
-PARTS_PER_BODY_MAX: Final = 200_000
-_OTHER_BYTES: Final = bytes(set(range(256)) - set(b'"[{'))
 
 
 class Upload:
@@ -111,33 +108,3 @@ def check_body_headers(headers: Headers, bytes_max: int) -> None:
 
 def _too_large(bytes_max: int) -> TesseraError:
     return InvalidRequest(f"the body exceeds the limit of {bytes_max} bytes")
-
-
-def check_container_count(body: bytes) -> None:
-    """Raise `InvalidRequest` if a JSON body has too many arrays and objects.
-
-    Brackets inside strings do not count.
-
-    Decoding blocks the event loop, and arrays and objects are much slower to decode than text. Even a body
-    within the size limit could stall the service if it is full of tiny arrays. Decoding in a thread would not
-    help, because it would still hold the GIL.
-    """
-    if (
-        _count_brackets(body) > PARTS_PER_BODY_MAX
-        and _count_brackets(_without_strings(body)) > PARTS_PER_BODY_MAX
-    ):
-        raise InvalidRequest(
-            f"the body contains more than {PARTS_PER_BODY_MAX:,} lists and objects in total; "
-            "split the request"
-        )
-
-
-def _count_brackets(body: bytes) -> int:
-    return body.count(b"[") + body.count(b"{")
-
-
-def _without_strings(body: bytes) -> bytes:
-    """Return the `[` and `{` characters of a JSON body that are not inside strings."""
-    # Keep only opening brackets and unescaped quotes. Dropping `""` just shortens the split below.
-    bare = body.replace(rb"\\", b"").replace(rb"\"", b"").translate(None, _OTHER_BYTES).replace(b'""', b"")
-    return b"".join(bare.split(b'"')[::2])  # every second piece is inside a string

@@ -221,7 +221,7 @@ class SchedulePages(Handlers):
         if "brief" not in untouched and is_changed("brief", brief, present.get("brief", "")):
             try:
                 task["brief"] = document(brief)
-            except ValueError as error:
+            except (ValueError, InvalidRequest) as error:
                 raise InvalidRequest(f"brief: {error}") from error
         fields: dict[str, object] = {
             "name": name,

@@ -15,6 +15,7 @@ import msgspec
 from msgspec import Raw
 from msgspec.json import encode
 
+from tessera.core.documents.exact_numbers import exact_float
 from tessera.core.errors import InvalidRequest
 from tessera.queue.parking.input_schema import is_blank, validate_input
 from tessera.server.pages.questions.schema_form import TEXTS, Field
@@ -110,12 +111,14 @@ class Answer:
 
 
 def json_of(text: str, label: str = "") -> bytes:
-    """Check that `text` is valid JSON, and return it as bytes.
+    """Check that `text` is valid JSON whose numbers are not rounded, and return it as bytes.
 
     Raises `InvalidRequest` otherwise. `label` names the form field in the error message.
     """
     try:
-        msgspec.json.decode(text.encode())
+        msgspec.json.Decoder(float_hook=exact_float).decode(text.encode())
+    except InvalidRequest as error:
+        raise InvalidRequest(f"{label}: {error.detail}") from error
     except (msgspec.MsgspecError, UnicodeEncodeError, RecursionError) as error:
         raise InvalidRequest(f"{label}: is not valid JSON") from error
     return text.encode()
@@ -141,7 +144,7 @@ def _value(field: Field, texts: list[str]) -> bytes:
         raise InvalidRequest(_PATTERNS[field.widget][1])
     if field.widget == "decimal":  # sent as a string, which keeps every digit
         number = f"{Decimal(text):f}"
-        _valid(field, json_of(number) if field.schema["type"] == "number" else encode(number))
+        _valid(field, number.encode() if field.schema["type"] == "number" else encode(number))
         return encode(number)
     return _valid(field, json_of(text))
 

@@ -17,6 +17,7 @@ from tessera.access.guard import Guarded
 from tessera.changes.destinations import CODING_KIND, Destinations, handled_kinds
 from tessera.core import text_tasks
 from tessera.core.canonical_json import strict_json
+from tessera.core.documents.exact_numbers import exact_float
 from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.core.task_addresses import is_reserved
 from tessera.monitoring.queue_advice import describe_unknown
@@ -125,7 +126,9 @@ def _new_queue(request: PageRequest) -> str:
 
 def _arguments(text: str) -> dict[str, Any]:
     try:
-        return msgspec.json.decode(text, type=dict[str, Any])
+        return msgspec.json.Decoder(dict[str, Any], float_hook=exact_float).decode(text)
+    except InvalidRequest as error:
+        raise InvalidRequest(f"text: {error.detail}") from None
     except (msgspec.MsgspecError, RecursionError):
         example = '{"order": 78}, or {} for none'
         raise InvalidRequest(f"text: enter the function's arguments as JSON, such as {example}") from None

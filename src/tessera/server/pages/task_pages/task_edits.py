@@ -81,7 +81,7 @@ def edits(form: Mapping[str, Sequence[str]], present: Mapping[str, str], now_us:
             continue
         try:
             changes |= _edit(name, text, now_us)
-        except ValueError as error:
+        except (ValueError, InvalidRequest) as error:
             raise InvalidRequest(f"{name}: {error}") from error
     if not changes:
         raise InvalidRequest("change at least one field")
