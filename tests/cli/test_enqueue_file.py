@@ -76,15 +76,34 @@ def test_a_header_that_may_be_a_task_is_a_question(cli, store, name, text):
     [
         (URLS, "row 1 is read as the header"),
         ("ada@example.com,Ada\nbob@example.com,Bob\n", "row 1 is read as the header"),
-        ("item,weight\n,kg\nsand,3\n", "row 2 looks like a row of units"),
-        ("item,weight\n" + "sand,1\n" * 1_200 + "Total,1200\n", "row 1202 looks like a row of totals"),
     ],
-    ids=["urls", "addresses", "units", "totals"],
+    ids=["urls", "addresses"],
 )
 def test_enqueue_batch_warns_about_odd_rows_and_keeps_them(cli, text, warning):
     added = cli("enqueue-batch", "-", "--queue", "q", "--kind", "k", "--dry-run", input=text)
     assert added.stderr.count(f"warning: {warning}") == 1
     assert len(added.stdout.splitlines()) == text.count("\n") - 1
+
+
+def test_enqueue_batch_asks_about_totals_in_a_pipe(cli):
+    command = ("enqueue-batch", "-", "--queue", "q", "--kind", "k")
+    text = "item,weight\nsand,3\nTotal,3\n"
+    skip, include = suggested(cli(*command, input=text, code=2).stderr)
+    assert [len(cli(*choice, input=text).stdout.split()) for choice in (skip, include)] == [1, 2]
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "place"),
+    [
+        ("t.jsonl", '{"a": 1}\n{"a": 1234567890.123456789012}\n', "line 2"),
+        ("t.csv", 'n,brief\n1,"{""a"": 1234567890.123456789012}"\n', "row 2, column B (brief)"),
+    ],
+)
+def test_a_number_that_would_be_rounded_is_refused(cli, store, name, text, place):
+    refused = add(cli, name, text, code=1 if "json" in name else 2)
+    assert f"{place}: the number 1234567890.123456789012 would be rounded" in refused.stderr
+    assert "would be rounded" in cli("enqueue", "q", "--input", '{"a": 1e-400}', code=1).stderr
+    assert store.tasks().tasks == []
 
 
 def test_a_row_does_not_silently_go_to_another_queue(cli, store):

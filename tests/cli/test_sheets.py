@@ -55,9 +55,9 @@ def test_the_hint_for_an_unsupported_format_keeps_the_options(cli, output):
 
     [hint] = suggested(cli("results", *output.split(), "q", *typed, code=2).stderr)
 
-    assert hint == ["results", "q", *typed, "-o", "out-results.xlsx"]
+    assert hint == ["results", "q", *typed, "-o", "out-2.xlsx"]
     cli(*hint)
-    assert list(openpyxl.load_workbook("out-results.xlsx").active.values)[1][0] == "café"
+    assert list(openpyxl.load_workbook("out-2.xlsx").active.values)[1][0] == "café"
 
 
 @pytest.mark.parametrize(
@@ -226,14 +226,79 @@ def test_only_an_error_in_a_used_cell_rejects_the_file(cli, store):
     assert [task.brief for task in store.tasks("q").tasks] == [{"do": "one"}]
 
 
-@pytest.mark.parametrize(("total", "warning"), [("Total,", "get no task"), ("Total,2", "becomes a task")])
-def test_a_row_of_totals_gets_one_warning(cli, total, warning):
-    (line,) = (
-        line
-        for line in add(cli, f"n,prompt\na,one\nb,two\n{total}\n").stderr.split("\n")
-        if "warning" in line
-    )
-    assert warning in line
+@pytest.mark.parametrize(
+    ("text", "question"),
+    [
+        ("n,prompt\nkg,text\n1,one\n", "row 2 looks like a row of units"),
+        ("n,prompt\n" + "1,one\n" * 1_100 + "Total,2\n", "row 1102 looks like a row of totals"),
+    ],
+    ids=["units", "totals after the first batch"],
+)
+def test_a_row_of_totals_or_units_needs_a_choice(cli, store, text, question):
+    refused = add(cli, text, code=2).stderr
+    assert question in refused
+    assert store.tasks("q").tasks == []
+
+    skip, include = suggested(refused)
+    assert "that were skipped" in cli(*skip).stderr
+    assert store.backlog("q").ready == text.count("one")
+    assert "Stored 1 task " in cli(*include).stderr
+
+
+@pytest.mark.parametrize("row", ["Total,", "n/a,two", "Total,Describe the company of this name"])
+def test_a_row_that_gets_no_task_or_has_content_needs_no_choice(cli, row):
+    assert "looks like" not in add(cli, f"n,prompt\n{row}\n1,one\n").stderr
+
+
+def test_a_header_below_other_lines_is_offered(cli, store):
+    text = "Exported on Monday, by a script\nFilter: none\nn;prompt\n1;one\n"
+    (with_header,) = suggested(add(cli, text, code=2).stderr)
+    assert store.tasks("q").tasks == []
+
+    *_, export = suggested(cli(*with_header).stderr)
+    work(cli)
+    cli(*export)
+    assert parsed(Path("q-answers.csv").read_text(), ";")[3][:3] == ["1", "one", "ONE"]
+
+
+@pytest.mark.parametrize("row", ["," * 3_000_000, '"\n",' * 150_000], ids=["one line", "many lines"])
+def test_a_huge_row_is_refused(cli, row):
+    assert "row 2 has more than 100,000 cells" in add(cli, f"prompt,n\n{row}\n", code=2).stderr
+
+
+@pytest.mark.parametrize("command", [["results", "q"], ["export"]])
+def test_an_output_replaces_no_file_of_the_user(cli, command):
+    add(cli)
+    Path("link.csv").symlink_to("in.csv")
+    Path("notes.txt").write_text("mine")
+    for name in ("in.csv", "link.csv", "notes.txt"):
+        (elsewhere,) = suggested(cli(*command, "-o", name, code=2).stderr)
+        cli(*elsewhere)
+    assert (Path("in.csv").read_text(), Path("notes.txt").read_text()) == (SHEET, "mine")
+
+    cli(*command, "-o", "notes.txt", "--force")
+    assert Path("notes.txt").read_text() != "mine"
+
+
+def test_an_earlier_output_is_replaced_until_it_is_edited_or_added(cli):
+    add(cli)
+    assert answers(cli) == ["", "", ""]
+    work(cli)
+    assert answers(cli) == ["ONE", "TWO", "THREE"]
+
+    again = ("results", "q", "--sheet", "in.csv", "-o", "out.csv")
+    Path("out.csv").write_bytes(Path("out.csv").read_bytes().replace(b"TWO", b"TOO"))
+    cli(*again, code=2)
+    cli(*again, "--force")
+    cli("enqueue", "next", "--file", "out.csv", "--column", "answer")
+    cli("results", "next", "-o", "out.csv", code=2)
+
+
+def test_not_even_force_replaces_the_sheet_that_is_exported(cli):
+    add(cli)
+    Path("link.csv").hardlink_to("in.csv")
+    refused = cli("results", "q", "--sheet", "in.csv", "-o", "link.csv", "--force", code=2)
+    assert "would replace the sheet" in refused.stderr
 
 
 @pytest.mark.parametrize("words", ["prompt", "Say {prompt}"])

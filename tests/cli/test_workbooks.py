@@ -1,22 +1,29 @@
-"""Sheets as .xlsx files. `workbooks/libreoffice.xlsx` was saved by LibreOffice 7.4."""
+"""Sheets as .xlsx files.
+
+In `workbooks`, `libreoffice.xlsx` was saved by LibreOffice 7.4. The others have formulas in the column
+`prompt`, and were written by the libraries in their names. `xlsxwriter-libreoffice.xlsx` was then opened and
+saved in LibreOffice, without recalculating.
+"""
 
 import datetime
 import shutil
 import subprocess
 import sys
+import tracemalloc
 import zipfile
 from pathlib import Path
 
 import openpyxl
 import pytest
 
-from tessera.plans.records import workbooks
+from tessera.plans.records.workbooks import archive, reading
 from tests.cli.hints import suggested
 from tests.cli.sheet_helpers import finish, work
 
 pytestmark = pytest.mark.costly
 
 SAVED = Path(__file__).with_name("workbooks") / "libreoffice.xlsx"
+NAMESPACE = "http://schemas.openxmlformats.org/spreadsheetml/2006/main"
 SHEET_XML = "xl/worksheets/sheet1.xml"
 
 
@@ -31,16 +38,26 @@ def save(**sheets):
     return workbook
 
 
-def save_xml(rows, prolog=""):
-    save(one=[["prompt"]])
-    with zipfile.ZipFile("in.xlsx") as archive:
-        parts = {name: archive.read(name) for name in archive.namelist()}
-    content = f'<dimension ref="A1"/><sheetData>{rows}</sheetData>'
-    namespace = "http://schemas.openxmlformats.org/spreadsheetml/2006/main"
-    parts[SHEET_XML] = f'{prolog}<worksheet xmlns="{namespace}">{content}</worksheet>'
-    with zipfile.ZipFile("in.xlsx", "w", zipfile.ZIP_DEFLATED) as archive:
+def rewrite(change):
+    """Replace each part of the workbook by `change(name, text)`."""
+    with zipfile.ZipFile("in.xlsx") as saved:
+        parts = {name: saved.read(name).decode() for name in saved.namelist()}
+    with zipfile.ZipFile("in.xlsx", "w", zipfile.ZIP_DEFLATED) as saved:
         for name, part in parts.items():
-            archive.writestr(name, part)
+            saved.writestr(name, change(name, part))
+
+
+def save_xml(rows, prolog=""):
+    """Save a worksheet with this XML. Like every workbook of openpyxl, it asks to be calculated."""
+    save(one=[["prompt"]])
+    content = f'<dimension ref="A1"/><sheetData>{rows}</sheetData>'
+    sheet = f'{prolog}<worksheet xmlns="{NAMESPACE}">{content}</worksheet>'
+    rewrite(lambda name, part: sheet if name == SHEET_XML else part)
+
+
+def save_column(*cells):
+    header = '<c t="inlineStr"><is><t>prompt</t></is></c>'
+    save_xml("".join(f"<row>{cell}</row>" for cell in (header, *cells)))
 
 
 def add(cli, words="prompt", *flags, code=0):
@@ -133,6 +150,106 @@ def test_a_formula_without_a_result_stops_only_if_it_is_used(cli, store):
     assert exported(cli)["B2"].value == "=A2&A2"
 
 
+@pytest.mark.parametrize(
+    ("name", "cell", "data_type"),
+    [
+        ("xlsxwriter", '="Describe "&A2', "f"),
+        ("xlsxwriter-libreoffice", '="Describe "&A2', "f"),
+        ("xlsxwriter-array", None, "n"),
+        ("polars", '="Describe "&[[#This Row],item]', "s"),  # the copy has no table
+    ],
+)
+def test_the_zeros_that_a_script_saves_for_formulas_are_not_results(cli, store, name, cell, data_type):
+    shutil.copy(SAVED.with_stem(name), "in.xlsx")
+    for flags in (["--column", "prompt"], ["--format", "records"], ["--format", "lines"]):
+        assert "recalculate it" in cli("enqueue", "q", "--file", "in.xlsx", *flags, code=2).stderr
+    add(cli, "item")
+    assert words_in(store) == ["oak", "elm"]
+
+    header, first, _ = exported(cli).rows
+    copy = first[[title.value for title in header].index("prompt")]
+    assert (copy.value, copy.data_type) == (cell, data_type)
+    assert ",0," not in cli("results", "q", "--sheet", "in.xlsx").stdout
+
+
+def test_a_calculated_zero_is_a_result(cli, store):
+    save_column("<c><f>1-1</f><v>0</v></c>", "<c><f>1+1</f><v>2</v></c>")
+    add(cli)
+    assert words_in(store) == ["0", "2"]
+
+    save_column('<c><f>LEN(B2&amp;"")</f><v>0</v></c>', '<c><f>COUNTIF(B:B,"R&amp;D")</f><v>0</v></c>')
+    assert "no result" in add(cli, code=2).stderr
+    rewrite(lambda _, part: part.replace("fullCalcOnLoad", "iterate"))
+    add(cli)
+    assert words_in(store) == ["0", "2", "0"]
+
+
+def test_a_copied_formula_keeps_its_own_references(cli):
+    save_column(
+        '<c><v>1</v></c><c><f t="shared" si="0" ref="B2:B3">A2*2</f></c>',
+        '<c><v>2</v></c><c><f t="shared" si="0"/></c>',
+    )
+    add(cli)
+    assert [cell.value for cell in exported(cli)["B"]] == [None, "=A2*2", "=A3*2"]
+
+
+@pytest.mark.parametrize(("format_id", "text"), [(31, "2026-02-01"), (58, "2026-02-01"), (33, "12:00:00")])
+def test_a_regional_format_is_a_date(cli, store, format_id, text):
+    workbook = save(one=[["prompt"], [0.5 if ":" in text else 46054]])
+    workbook["one"]["A2"].number_format = "0.00"
+    workbook.save("in.xlsx")
+    rewrite(lambda _, part: part.replace('numFmtId="2"', f'numFmtId="{format_id}"'))
+    add(cli)
+    assert words_in(store) == [text]
+    assert exported(cli)["A2"].is_date
+
+
+def test_a_strict_workbook_is_read(cli, store):
+    shutil.copy(SAVED, "in.xlsx")
+    strict = "http://purl.oclc.org/ooxml"
+    links = "http://schemas.openxmlformats.org/officeDocument/2006"
+    rewrite(lambda _, part: part.replace(NAMESPACE, f"{strict}/spreadsheetml/main"))
+    rewrite(lambda _, part: part.replace(links, f"{strict}/officeDocument"))
+    add(cli, "{prompt} {ordered}")
+    assert words_in(store)[0] == "Thank Zoë 2026-02-01"
+
+
+def test_a_number_with_more_digits_than_a_spreadsheet_holds_keeps_them(cli, store):
+    numbers = ["1234567890.123456789012", "12345678901234567891"]
+    save_column(*(f"<c><v>{number}</v></c>" for number in numbers))
+    add(cli)
+    assert words_in(store) == numbers
+    assert [cell.value for cell in exported(cli)["A"][1:]] == numbers
+
+
+def save_with_hidden_rows(rows, *hidden):
+    workbook = save(one=rows)
+    for number in hidden:
+        workbook["one"].row_dimensions[number].hidden = True
+    workbook.save("in.xlsx")
+
+
+def test_hidden_rows_need_a_choice(cli, store):
+    save_with_hidden_rows([["prompt", "consent"], ["one", "yes"], ["two", "no"], [None, "no"]], 3, 4, 5)
+    for flags in (["--format", "records"], ["--format", "lines"]):
+        assert "hidden or filtered" in cli("enqueue", "q", "--file", "in.xlsx", *flags, code=2).stderr
+    skip, include = suggested(add(cli, code=2).stderr)
+    assert words_in(store) == []
+
+    assert "Hidden rows that were skipped: 3." in cli(*skip).stderr
+    assert words_in(store) == ["one"]
+    assert "hidden" in exported(cli)["D3"].value
+    cli(*include)
+    assert words_in(store) == ["one", "two"]
+    assert "Stored 0 tasks" in add(cli).stderr  # nothing is left to choose
+
+
+def test_a_late_hidden_row_stops_the_import_before_its_first_batch(cli, store):
+    save_with_hidden_rows([["prompt"], *([f"row {number}"] for number in range(1_100))], 1_090)
+    assert "filtered out: 1090." in add(cli, code=2).stderr
+    assert words_in(store) == []
+
+
 def test_the_user_chooses_among_worksheets_that_fit(cli, store):
     save(first=[["prompt"], ["one"]], second=[["prompt"], ["two"]], notes=[["text"], ["three"]])
     assert "one of: 'first', 'second'\n" in add(cli, code=2).stderr
@@ -209,10 +326,13 @@ def test_a_wrong_declared_size_loses_no_row(cli, store):
             "10,000,000 cells",
         ),
         ('<row><c r="XFD1"><v>1</v></c></row><row r="999"><c><v>1</v></c></row>', "", "10,000,000 cells"),
+        ("<row>" + "<c/>" * 20_000 + "</row>", "", "16,384 cells"),
+        ("<a>" * 100_000, "", "not a spreadsheet's XML"),
+        (f'<row a="{"x" * 1_500_000}"/>', "", "not a spreadsheet's XML"),
         ("&a;", '<!DOCTYPE worksheet [<!ENTITY a "text">]>', "cannot read the workbook"),
         ("<row>", "", "cannot read the workbook"),
     ],
-    ids=["compressed", "far row", "far cells", "sparse", "entity", "damaged"],
+    ids=["compressed", "far row", "far cells", "sparse", "wide", "deep", "long tag", "entity", "damaged"],
 )
 def test_a_small_file_with_huge_or_invalid_content_is_refused(cli, rows, prolog, problem):
     save_xml(rows, prolog)
@@ -220,14 +340,37 @@ def test_a_small_file_with_huge_or_invalid_content_is_refused(cli, rows, prolog,
     assert problem in add(cli, code=2).stderr
 
 
+@pytest.mark.parametrize(
+    ("start", "filler"),
+    [("<c ", "<c/>"), ("<t ", "<r/>"), ("</cellXfs>", "<xf/>"), ("</sheets>", "<sheet/>")],
+    ids=["row", "shared text", "styles", "worksheets"],
+)
+def test_a_huge_element_is_refused_before_it_is_built(cli, monkeypatch, start, filler):
+    shutil.copy(SAVED, "in.xlsx")
+    add(cli)
+    cli("results", "q", "--sheet", "in.xlsx")  # loads the modules before the memory is measured
+    rewrite(lambda _, part: part.replace(start, filler * 240_000 + start, 1))
+    monkeypatch.setattr(archive, "ELEMENT_PARTS_MAX", 1_000)
+
+    tracemalloc.start()
+    try:
+        errors = [add(cli, code=2).stderr, cli("results", "q", "--sheet", "in.xlsx", code=2).stderr]
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+
+    assert all("more than 1,000 elements" in error for error in errors)
+    assert peak < 10 << 20
+
+
 def test_cells_that_share_a_long_text_count_with_its_length(cli, monkeypatch):
-    monkeypatch.setattr(workbooks, "CHARS_MAX", 1_000)
+    monkeypatch.setattr(reading, "CHARS_MAX", 1_000)
     save(one=[["prompt"], *[["x" * 100]] * 10])
     assert "1,000 characters" in add(cli, code=2).stderr
 
 
 def test_the_limit_of_cells_covers_all_worksheets_that_are_read(cli, monkeypatch):
-    monkeypatch.setattr(workbooks, "CELLS_MAX", 3)
+    monkeypatch.setattr(reading, "CELLS_MAX", 3)
     save(one=[["prompt"], ["a"]], two=[["text"], ["b"]])
     assert "--worksheet" in add(cli, code=2).stderr
     add(cli, "prompt", "--worksheet", "one")

@@ -33,8 +33,10 @@ from tessera.plans import structured
 from tessera.plans.identity import digest
 from tessera.plans.model import Place, Plan, Remark
 from tessera.plans.records import csv_text, sheet_rows, workbooks
+from tessera.plans.records.row_choices import Unclear
 from tessera.plans.records.tables import Table
 from tessera.plans.records.task_files import TABLES, FileTask, TaskFile
+from tessera.plans.records.workbooks.cells import Worksheet
 from tessera.plans.structured import csv_formats, json_formats
 
 if TYPE_CHECKING:
@@ -91,6 +93,8 @@ class Importer:
         format: A plan format, `RECORDS`, `LINES` or `SHEET`. Default: detected.
         raw: Keep the apostrophes with which `tessera results` escapes formulas in CSV.
         column: The column of a sheet that has each task's words, or a template. It implies `SHEET`.
+        header_row: The number of the row that names a table's columns. Default: detected.
+        row_choices: The user's choices for rows that may not be meant as tasks, by their options.
         is_resumed: An earlier run has stored some of the file's records.
         progress: Opens a progress display, for reading a workbook.
     """
@@ -103,6 +107,8 @@ class Importer:
     worksheet: str | None
     raw: bool
     column: str | None
+    header_row: int | None
+    row_choices: Mapping[str, str | None]
     is_resumed: bool
     progress: Callable[[], AbstractContextManager[ProgressCallback]]
 
@@ -122,35 +128,70 @@ class Importer:
             yield read_plan(Path(self.name), self.format, self.encoding)
             return
         with _open(self.name) as stream:
-            yield self._read(stream, store)
+            yield self._read(self._task_file(self._source(stream)), stream, store)
 
-    def _read(self, stream: BinaryIO, store: Tessera) -> Plan | Records:
-        file = TaskFile(self._source(stream), self.name, self.encoding, self.defaults, raw=self.raw)
+    def ask_ahead(self, records: Records, store: Tessera) -> None:
+        """Raise `Unclear` now if a later row of `records` needs a choice, so that nothing is stored before.
+
+        A pipe cannot be read twice, so it stops only when it reaches that row, as it does at an invalid one.
+        """
+        worksheet = records.file.worksheet
+        is_table_file = records.file.table is not None and self.name != "-" and Path(self.name).is_file()
+        if worksheet is None and not is_table_file:
+            return
+        try:
+            with _open(self.name) as stream:
+                if not self._task_file(worksheet or stream).may_need_choice():
+                    return
+                stream.seek(0)
+                again = self._read(self._task_file(worksheet or stream), stream, store)
+                for _ in again.tasks if isinstance(again, Records) else ():
+                    pass
+        except Unclear:
+            raise
+        except ValueError:
+            return  # the import reports an invalid row when it reaches it
+
+    def _task_file(self, source: BinaryIO | Worksheet) -> TaskFile:
+        return TaskFile(
+            source,
+            self.name,
+            self.encoding,
+            self.defaults,
+            raw=self.raw,
+            header_row=self.header_row,
+            row_choices=self.row_choices,
+        )
+
+    def _read(self, file: TaskFile, stream: BinaryIO, store: Tessera) -> Plan | Records:
         if self.is_sheet:
             sheet = self._sheet(file, store)
             states = {row.task_id: row.state for row in sheet.stored}
-            return Records(file, stream, self._requests(sheet.tasks()), stored_rows=states)
-        looks_like_plan = not self.format and _is_plan(file, self.defaults)
+            return Records(file, stream, self._requests(sheet.tasks(file.choices)), stored_rows=states)
+        is_explicit = self.format is not None or self.header_row is not None
+        looks_like_plan = not is_explicit and _is_plan(file, self.defaults)
         if self.for_one_queue and (self.format == LINES or (looks_like_plan and _is_plain_list(file))):
             return Records(file, stream, self._requests(file.line_tasks()))
         if (self.format and self.format != RECORDS) or (looks_like_plan and not self.is_resumed):
             return self._plan(file)
         records = Records(file, stream, self._requests(file.tasks()))
-        table = None if self.format else file.open_table()
+        table = None if is_explicit else file.open_table()
         if table and (table.odd_name is not None or not self.name.lower().endswith(TABLES)):
             records.unclear_header_row = table.header_row
         return records
 
-    def _source(self, stream: BinaryIO) -> BinaryIO | workbooks.Worksheet:
+    def _source(self, stream: BinaryIO) -> BinaryIO | Worksheet:
         if not workbooks.is_workbook(self.name, self.worksheet):
             return stream
-        with self.progress() as report:
-            return workbooks.read(stream, self.worksheet, self._may_have_tasks, report)
+        from tessera.plans.records.workbooks import reading  # it loads openpyxl
 
-    def _may_have_tasks(self, worksheet: workbooks.Worksheet) -> bool:
+        with self.progress() as report:
+            return reading.read(stream, self.worksheet, self._may_have_tasks, report)
+
+    def _may_have_tasks(self, worksheet: Worksheet) -> bool:
         """Return False if a worksheet lacks a column that the import needs."""
         with suppress(ValueError):
-            table = Table.of_worksheet(worksheet, self.defaults)
+            table = Table.of_worksheet(worksheet, self.defaults, self.header_row)
             return self.column is None or bool(sheet_rows.Template(self.column, table).used)
         return False
 

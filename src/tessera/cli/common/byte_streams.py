@@ -13,9 +13,11 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
 import click
 
+from tessera.cli.common import command_lines, options
 from tessera.core.errors import InvalidRequest
 from tessera.core.progress import ignore_progress
 from tessera.core.system.disk_writes import atomic_write
+from tessera.core.text.safe_text import visible
 
 if TYPE_CHECKING:
     from tessera import models
@@ -25,14 +27,18 @@ STANDARD: Final = "-"
 _DIGITS: Final = re.compile("[0-9]{0,18}")
 
 source = click.argument("file", type=click.File("rb"))
-target = click.option(
-    "--output",
-    "-o",
-    "target",
-    default=STANDARD,
-    metavar="FILE",
-    type=click.Path(dir_okay=False),
-    help="Write to this file. Default: standard output.",
+force = click.option("--force", is_flag=True, help="Replace the --output file even if it is your own.")
+target = options.combined(
+    click.option(
+        "--output",
+        "-o",
+        "target",
+        default=STANDARD,
+        metavar="FILE",
+        type=click.Path(dir_okay=False),
+        help="Write to this file. Default: standard output.",
+    ),
+    force,
 )
 
 
@@ -101,12 +107,12 @@ def check_output_target(target: str) -> None:
         )
 
 
-def write(content: models.Content, target: str, emit: Any) -> None:
+def write(content: models.Content, target: str, emit: Any, *, force: bool) -> None:
     """Write a downloaded blob or object to `target`, a file path or `-` for standard output.
 
     After writing to a file, also print the content's metadata.
     """
-    with opened(target) as file:
+    with opened(target, force=force) as file:
         for piece in content.pieces:
             file.write(piece)
     if target != STANDARD:
@@ -115,11 +121,11 @@ def write(content: models.Content, target: str, emit: Any) -> None:
 
 
 @contextmanager
-def opened(target: str) -> Iterator[BinaryIO]:
+def opened(target: str, *, force: bool = False) -> Iterator[BinaryIO]:
     """Open `target`, a file path or `-` for standard output, for writing in a `with` block.
 
     A regular file is replaced atomically when the block ends, and is left unchanged if the block raises.
-    A new file is private, like the store.
+    Without `force`, only an unchanged earlier output is replaced. A new file is private, like the store.
     """
     if target == STANDARD:
         yield cast(BinaryIO, click.open_file(STANDARD, "wb"))
@@ -131,10 +137,36 @@ def opened(target: str) -> Iterator[BinaryIO]:
             with open(target, "wb") as file:
                 yield file
         else:
-            with atomic_write(Path(target).resolve()) as file:
+            with _replaced(target, force=force) as file:
                 yield file
     except OSError as error:
         raise InvalidRequest(f"--output: cannot write {target}: {error.strerror}") from error
+
+
+@contextmanager
+def _replaced(target: str, *, force: bool) -> Iterator[BinaryIO]:
+    from tessera.cli.common import own_outputs
+
+    path = Path(target).resolve()
+    if not force and not own_outputs.is_replaceable(path):
+        elsewhere = command_lines.with_option(("-o", "--output"), str(unused_name(Path(target))))
+        raise click.UsageError(
+            f"--output would replace {visible(target)}, which is not an earlier output, or has been edited "
+            f"or added as tasks since.\nTo write another file: {elsewhere}\nTo replace it, add --force."
+        )
+    with atomic_write(path) as file:
+        yield file
+    own_outputs.remember(path)
+
+
+def unused_name(file: Path) -> Path:
+    """Return `file`, or a similar name if that exists."""
+    stem = file.stem
+    number = 1
+    while os.path.lexists(file):
+        number += 1
+        file = file.with_stem(f"{stem}-{number}")
+    return file
 
 
 def _is_store(target: str) -> bool:

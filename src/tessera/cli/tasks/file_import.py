@@ -13,11 +13,12 @@ from collections.abc import Generator, Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from itertools import chain, islice
+from pathlib import Path
 from typing import Any, ClassVar, Final
 
 import click
 
-from tessera.cli.common import command_lines, options, unknown_names
+from tessera.cli.common import command_lines, options, own_outputs, unknown_names
 from tessera.cli.common.byte_streams import progress, size_of
 from tessera.cli.tasks import retries
 from tessera.cli.tasks.file_options import Reading
@@ -31,7 +32,7 @@ from tessera.core.text.text_decoding import NotText
 from tessera.library import Tessera
 from tessera.plans.importer import LINES, RECORDS, Importer, Records
 from tessera.plans.model import Plan
-from tessera.plans.records import workbooks
+from tessera.plans.records import row_choices, workbooks
 from tessera.plans.records.batches import Sender, validated
 from tessera.plans.records.task_files import FileTask, TaskFile
 
@@ -64,6 +65,8 @@ class FileImport:
             worksheet=reading.worksheet,
             raw=reading.raw,
             column=reading.words,
+            header_row=reading.header_row,
+            row_choices={row_choices.HIDDEN: reading.hidden_rows, row_choices.SUMMARY: reading.summary_rows},
             is_resumed=reading.mark is not None,
             progress=progress,
         )
@@ -73,6 +76,8 @@ class FileImport:
         with ExitStack() as open_files:
             with as_usage_error():
                 content = open_files.enter_context(self._importer.opened(self._store))
+            if not self._reading.dry_run:
+                own_outputs.forget(Path(self._name))
             if isinstance(content, Plan):
                 self._add_plan(content)
             else:
@@ -111,6 +116,9 @@ class FileImport:
     def _add_records(self, records: Records) -> None:
         rest = self._tasks(records)
         first = list(islice(rest, TASKS_PER_BATCH_MAX + 1))
+        if len(first) > TASKS_PER_BATCH_MAX:
+            with as_usage_error():
+                self._importer.ask_ahead(records, self._store)
         self._prepare(records.file, first)
         if self._reading.dry_run:
             self._describe(map(validated, chain(first, rest)))
@@ -120,6 +128,8 @@ class FileImport:
             with closing(self._store_many(chain(first, rest), records)) as batches:
                 self._report(batches)
         self._warn(records.file)
+        for note in records.file.choices.notes():
+            _say(note)
         self._sender.require_no_conflicts()
 
     def _tasks(self, records: Records) -> Iterator[FileTask]:
@@ -130,6 +140,8 @@ class FileImport:
         """Report how the beginning of the file was read, before anything is stored."""
         if not first:
             self._warn(file)
+            if notes := file.choices.notes():
+                raise InvalidRequest(f"the file contains no other tasks. {' '.join(notes)}")
             rows = "" if file.table is None else ": add one row per task below the header"
             raise InvalidRequest(f"the file contains no tasks{rows}")
         if file.table is not None and not self._reading.words:
@@ -286,7 +298,16 @@ class QueueImport(FileImport):
         encoding = ["--encoding", self._reading.encoding] if self._reading.encoding else []
         worksheet = ["--worksheet", self._reading.worksheet] if self._reading.worksheet else []
         suffix = "xlsx" if workbooks.is_workbook(self._name) else "csv"
-        sheet = ["--sheet", self._name, *encoding, *worksheet, "-o", f"{self._queue}-answers.{suffix}"]
+        header = ["--header-row", str(self._reading.header_row)] if self._reading.header_row else []
+        sheet = [
+            "--sheet",
+            self._name,
+            *encoding,
+            *worksheet,
+            *header,
+            "-o",
+            f"{self._queue}-answers.{suffix}",
+        ]
         is_for_app = has_app(self._store, self._queue)
         work = APP_WORKER if is_for_app else ("work", self._queue, "--drain", "--", *program)
         options.hint(
@@ -304,6 +325,9 @@ def as_usage_error(parameter: str = "FILE") -> Iterator[None]:
     """Turn a decoding or parsing error in the `with` block into a usage error about `parameter`."""
     try:
         yield
+    except row_choices.Unclear as error:
+        commands = [f"{effect}: {command_lines.repeated(*flags)}" for effect, flags in error.choices.items()]
+        raise click.UsageError("\n".join([f"{error}.", *commands])) from error
     except NotText as error:
         message = f"{error}, or specify its encoding, such as --encoding cp1252"
         raise click.BadParameter(message, param_hint=repr(parameter)) from error

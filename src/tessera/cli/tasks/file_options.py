@@ -11,6 +11,8 @@ import click
 from tessera.cli.common import options
 
 TASK_FILES: Final = (".csv", ".tsv", ".xlsx", ".json", ".jsonl", ".ndjson", ".md", ".txt")  # only for hints
+_ROW_CHOICE: Final = click.Choice(["skip", "include"])
+_HEADER_ROW_MAX: Final = 100  # a table looks ahead this far
 _RUN: Final = re.compile("(t_[0-9a-f]{1,64})(?::([0-9]{1,15}))?", re.ASCII)
 
 
@@ -24,6 +26,9 @@ class Reading(NamedTuple):
     raw: bool = False
     mark: tuple[str, int] | None = None  # --continue
     words: str | None = None  # --column
+    header_row: int | None = None
+    hidden_rows: str | None = None
+    summary_rows: str | None = None
 
     @classmethod
     def taken_from(cls, params: dict[str, Any]) -> Reading:
@@ -66,6 +71,12 @@ source_options = options.combined(
         help="The file's encoding, such as cp1252. Default: UTF-8, or that of its byte order mark.",
     ),
     click.option("--worksheet", metavar="NAME", help="The worksheet to read, if an .xlsx file has several."),
+    click.option(
+        "--header-row",
+        type=click.IntRange(1, _HEADER_ROW_MAX),
+        metavar="N",
+        help="The row that names a sheet's columns. Default: detected.",
+    ),
 )
 file_options = options.combined(
     click.option(
@@ -75,6 +86,12 @@ file_options = options.combined(
         "for a task per line, or a plan format such as checklist or jira. Default: detected.",
     ),
     source_options,
+    click.option(
+        "--hidden-rows",
+        type=_ROW_CHOICE,
+        help="Needed if a worksheet has rows that are hidden or filtered out.",
+    ),
+    click.option("--summary-rows", type=_ROW_CHOICE, help="Needed if a row looks like totals or units."),
     click.option("--dry-run", is_flag=True, help="Print the file's tasks without storing them."),
     click.option(
         "--raw", is_flag=True, help="Read CSV that `tessera results --raw` wrote: keep every apostrophe."

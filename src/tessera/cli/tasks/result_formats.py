@@ -40,7 +40,9 @@ from tessera.library import Tessera
 from tessera.plans.records import csv_text, sheet_rows, tables, workbooks
 from tessera.plans.records.sheet_rows import Import
 from tessera.plans.records.tables import Table
-from tessera.plans.records.workbooks import Typed, cut_to_cell
+from tessera.plans.records.workbooks import writing
+from tessera.plans.records.workbooks.cells import Typed, Worksheet
+from tessera.plans.records.workbooks.writing import cut_to_cell
 from tessera.queue.models import TaskView
 
 Writer = Callable[[Iterator[TaskResult], StreamWriter], None]
@@ -52,6 +54,7 @@ _STAYS: Final = re.compile(r"'.*|[-+][\d\s.,%]*", re.DOTALL)  # already escaped,
 # The added cells (answer, error, state, task) for a row that has no task.
 _NO_TEXT: Final = ["", "", "no text", ""]
 _NO_TASK: Final = ["", "the row was not added as it is now, or its task was removed or moved", "no task", ""]
+_HIDDEN: Final = ["", "the row is hidden, and was not added", "no task", ""]
 _NEEDS_COLUMN: Final = ["", "to find the task of an edited row, pass its --column", "no task", ""]
 _ANY_TASK: Final = dict.fromkeys(tables.REQUIRED)
 
@@ -99,7 +102,7 @@ def csv_table(results: Iterator[TaskResult], file: StreamWriter, *, raw: bool = 
 
 def workbook(results: Iterator[TaskResult], file: StreamWriter) -> None:
     """Write an .xlsx file with the columns of `csv_table`."""
-    workbooks.write(cast(BinaryIO, file.stream), "results", _rows(results))
+    writing.write(cast(BinaryIO, file.stream), "results", _rows(results))
 
 
 def _rows(results: Iterator[TaskResult]) -> Iterator[list[str]]:
@@ -187,26 +190,32 @@ class AnsweredSheet:
         self._store = store
         self._words = reading.words
         self._raw = reading.raw
+        self._header_row = reading.header_row
+        self._hidden_rows: frozenset[int] = frozenset()
         self._spool = spool
         self._offsets: dict[str, int] = {}  # of each task's result in the spool
         self._stored = sheet_rows.stored_among(self._read_queue(queue))
         self._rows: Iterable[list[str]]
         if workbooks.is_workbook(name, reading.worksheet):
+            from tessera.plans.records.workbooks.reading import read  # it loads openpyxl
+
             with progress() as report:
-                worksheet = workbooks.read(source, reading.worksheet, self._has_tasks, report)
+                worksheet = read(source, reading.worksheet, self._has_tasks, report)
             self._title = worksheet.name
-            self._table = Table.of_worksheet(worksheet, _ANY_TASK)
+            self._table = Table.of_worksheet(worksheet, _ANY_TASK, self._header_row)
+            self._hidden_rows = worksheet.hidden_rows
             self._rows = worksheet.rows
         else:
             lines = list(TextReader(source, reading.encoding).lines())
             self._title = "answers"
-            self._table = Table(iter(lines), _ANY_TASK)
+            self._table = Table(iter(lines), _ANY_TASK, header_row=self._header_row)
             self._rows = csv.reader(lines, delimiter=self._table.separator)  # a table strips its cells
         self._tasks = self._match(self._table)
         if not any(isinstance(task, str) for task in self._tasks.values()):
             raise ValueError(
                 "the queue has no task for any row. Pass the file that you added with `enqueue --file` and "
-                "either --column or --format sheet. If you have edited it since, pass that --column here too"
+                "either --column or --format sheet, and any --header-row. If you have edited it since, pass "
+                "that --column here too"
             )
 
     def write_csv(self, file: BinaryIO) -> None:
@@ -223,7 +232,7 @@ class AnsweredSheet:
 
     def write_workbook(self, file: BinaryIO) -> None:
         """Write the sheet as an .xlsx file."""
-        workbooks.write(file, self._title, (self._joined(*row) for row in self._answered()))
+        writing.write(file, self._title, (self._joined(*row) for row in self._answered()))
 
     def _read_queue(self, queue: str) -> Iterator[TaskView]:
         """Yield a queue's tasks, and spool the results of those that no retry can have replaced."""
@@ -242,9 +251,9 @@ class AnsweredSheet:
         task = retries.current(self._store, self._store.task(task_id))
         return results.result_of(task, None, self._store.results(task.task_id))
 
-    def _has_tasks(self, worksheet: workbooks.Worksheet) -> bool:
+    def _has_tasks(self, worksheet: Worksheet) -> bool:
         with suppress(ValueError):
-            tasks = self._match(Table.of_worksheet(worksheet, _ANY_TASK))
+            tasks = self._match(Table.of_worksheet(worksheet, _ANY_TASK, self._header_row))
             return any(isinstance(task, str) for task in tasks.values())
         return False
 
@@ -268,6 +277,8 @@ class AnsweredSheet:
                 tasks[row.number] = task_ids[0]
             elif all(candidate.lacks_text(row) for candidate, _ in matches):
                 tasks[row.number] = _NO_TEXT
+            elif row.number in self._hidden_rows:
+                tasks[row.number] = _HIDDEN
             else:
                 tasks[row.number] = (
                     _NO_TASK if all(candidate.used for candidate, _ in matches) else _NEEDS_COLUMN

@@ -62,6 +62,7 @@ UNSUPPORTED: Final = (
     type=click.Path(dir_okay=False),
     help="Write to this file. Its extension (.csv, .xlsx, .jsonl, .txt) selects the format.",
 )
+@byte_streams.force
 @click.option(
     "--sheet",
     type=click.Path(exists=True, dir_okay=False, allow_dash=True),
@@ -85,10 +86,12 @@ def results(
     form: str | None,
     raw: bool,
     target: str,
+    force: bool,
     sheet: str | None,
     words: str | None,
     encoding: str | None,
     worksheet: str | None,
+    header_row: int | None,
 ) -> None:
     """Print or export the results of a queue, one task, or all queues.
 
@@ -100,6 +103,8 @@ def results(
 
     With --sheet, every row of that file is kept in its place, and gets the columns "answer", "error", "state"
     and "task". The file itself does not change.
+
+    --output replaces its own earlier files, unless you have edited them. Any other file needs --force.
 
     CSV is safe to open in a spreadsheet: text that starts with =, +, - or @ gets a leading apostrophe.
     An .xlsx file has the same columns, and stores such text unchanged, as text.
@@ -118,10 +123,12 @@ def results(
     if sheet is not None:
         if not name or states or kind or form == "json":
             raise click.UsageError("--sheet needs a queue, and writes every row: omit filters and JSON")
-        reading = file_options.Reading(encoding=encoding, worksheet=worksheet, raw=raw, words=words)
-        _write_sheet(store, name, sheet, reading, target, form)
+        reading = file_options.Reading(
+            encoding=encoding, worksheet=worksheet, raw=raw, words=words, header_row=header_row
+        )
+        _write_sheet(store, name, sheet, reading, target, form, force=force)
         return
-    if flags := flags_of(["words", "encoding", "worksheet"]):
+    if flags := flags_of(["words", "encoding", "worksheet", "header_row"]):
         raise click.UsageError(f"{flags} can be used only with --sheet")
     task = _named_task(store, name) if name else None
     if task is None:
@@ -132,7 +139,7 @@ def results(
     else:
         task_results = result_of_task(store, task)
     first = list(islice(task_results, 1))
-    with byte_streams.opened(target) as file:
+    with byte_streams.opened(target, force=force) as file:
         result_formats.WRITERS[form](chain(first, task_results), codecs.getwriter("utf-8")(file))
         file.flush()
     if form != "text":
@@ -148,20 +155,28 @@ def results(
 
 
 def _write_sheet(
-    store: Tessera, queue: str, sheet: str, reading: file_options.Reading, target: str, form: str
+    store: Tessera,
+    queue: str,
+    sheet: str,
+    reading: file_options.Reading,
+    target: str,
+    form: str,
+    *,
+    force: bool,
 ) -> None:
     import tempfile
 
     from tessera.cli.tasks import file_import, result_formats
 
-    if target != byte_streams.STANDARD and Path(target).resolve() == Path(sheet).resolve():
+    are_files = byte_streams.STANDARD not in (target, sheet) and Path(target).exists()
+    if are_files and Path(target).samefile(sheet):
         raise click.UsageError(
             "--output would replace the sheet, which later exports need: choose another file"
         )
     with (
         file_import.as_usage_error("--sheet"),
         click.open_file(sheet, "rb") as source,
-        byte_streams.opened(target) as file,
+        byte_streams.opened(target, force=force) as file,
         tempfile.TemporaryFile() as spool,
     ):
         answered = result_formats.AnsweredSheet(store, queue, cast(BinaryIO, source), sheet, reading, spool)
@@ -275,7 +290,5 @@ def _needs_worker(store: Tessera, queue: str, queued: int) -> bool:
 
 def _spreadsheet_command(target: str) -> str:
     """Return the current command, changed to write a new .xlsx file in place of `target`."""
-    workbook = Path(target).with_suffix(".xlsx")
-    while workbook.exists():  # it may be the file that the tasks came from
-        workbook = workbook.with_stem(f"{workbook.stem}-results")
+    workbook = byte_streams.unused_name(Path(target).with_suffix(".xlsx"))
     return with_option(("-o", "--output"), str(workbook))

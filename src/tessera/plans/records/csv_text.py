@@ -15,6 +15,8 @@ from typing import Final
 
 SEPARATORS: Final = ",;\t|"
 TITLE_ROWS_MAX: Final = 50  # rows allowed above the header
+CELLS_PER_ROW_MAX: Final = 100_000
+_SEPARATORS_PER_ROW_MAX: Final = 2_000_000  # also those in quoted cells, which may hold JSON
 _WORD_BREAKS: Final = re.compile(r"[\s_-]+")
 Row = tuple[int, list[str]]
 # A column that only `tessera results` writes. Other files keep their apostrophes when they are read.
@@ -28,18 +30,39 @@ _NEEDS_QUOTES: Final = re.compile(r'[",;\t\r\n]')
 
 
 def read_rows(lines: Iterable[str], separator: str, *, strict: bool = True) -> Iterator[Row]:
-    """Yield numbered rows, starting at 1, with cells stripped and line endings normalized."""
-    rows = csv.reader(lines, delimiter=separator, strict=strict)
+    """Yield numbered rows, starting at 1, with cells stripped and line endings normalized.
+
+    Without `strict`, the separator is only being tried, so a row that is too wide is cut instead of refused.
+    """
     number = 0
+    separators = 0
+
+    def counted() -> Iterator[str]:
+        """Stop at a huge row before the `csv` module has built its cells."""
+        nonlocal separators
+        for text in lines:
+            separators += text.count(separator)
+            if separators > _SEPARATORS_PER_ROW_MAX:
+                raise _too_wide(number)
+            yield text
+
+    rows = csv.reader(counted(), delimiter=separator, strict=strict)
     while True:
         number += 1
+        separators = 0
         try:
             cells = next(rows, None)
         except csv.Error as error:
             raise ValueError(f"row {number}: {error}: check for a missing or unescaped quote") from error
         if cells is None:
             return
-        yield number, [cell.replace("\r\n", "\n").strip() for cell in cells]
+        if strict and len(cells) > CELLS_PER_ROW_MAX:
+            raise _too_wide(number)
+        yield number, [cell.replace("\r\n", "\n").strip() for cell in cells[:CELLS_PER_ROW_MAX]]
+
+
+def _too_wide(number: int) -> ValueError:
+    return ValueError(f"row {number} has more than {CELLS_PER_ROW_MAX:,} cells: delete what is not needed")
 
 
 def first_row(beginning: list[str], separators: str = SEPARATORS) -> tuple[str, int, list[str]]:

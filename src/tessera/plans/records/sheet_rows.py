@@ -24,6 +24,7 @@ from typing import Any, Final, NamedTuple
 
 from tessera.core import text_tasks
 from tessera.core.canonical_json import json_text
+from tessera.plans.records.row_choices import RowChoices, Unclear
 from tessera.plans.records.tables import Table
 from tessera.plans.records.task_files import FileTask
 from tessera.queue.models import TaskView
@@ -100,15 +101,9 @@ class Template:
         """Raise `ValueError` unless each name is that of exactly one column."""
         self._words = words
         self._names = table.names
-        used = [words] if _columns_named(table.names, words) else _FIELD.findall(words)
-        matches = {name: _columns_named(table.names, name) for name in used}
-        if set(map(len, matches.values())) != {1}:
-            raise ValueError(
-                "--column needs a column's name, or a template in which each {name} is one column. "
-                f"The columns in row {table.header_row} are: {', '.join(map(repr, table.names))}. "
-                "If that row is a title, add an empty row below it"
-            )
-        self._indexes = {name: index for name, (index,) in matches.items()}
+        self._indexes = _indexes_in(table.names, words)
+        if not self._indexes:
+            raise _missing_column(words, table)
         self.used = list(dict.fromkeys(self._indexes.values()))
 
     def filled(self, cells: list[str]) -> str:
@@ -191,8 +186,8 @@ class Import:
                 by_number[row.number] = tasks.pop()
         return by_number
 
-    def tasks(self) -> Iterator[FileTask]:
-        """Yield a task for each row. One that is stored has its id, and need not be sent again."""
+    def tasks(self, choices: RowChoices) -> Iterator[FileTask]:
+        """Yield a task for each admitted row. One that is stored has its id, and need not be sent again."""
         table = self._table
         rows = list(rows_of(table)) if self.stored else rows_of(table)
         by_number = self.match(rows) if self.stored else {}
@@ -207,12 +202,15 @@ class Import:
                     "words", f"rows that have no text for --column get no task, such as row {row.number}"
                 )
                 continue
+            stored_task = by_number.get(row.number)
+            summary = table.summary(row.number, row.cells)
+            if not choices.admits(row.number, summary, has_task=stored_task is not None):
+                continue
             task = table.task(row.number, row.cells)
             if self._template:
                 task |= text_tasks.fields(self._template.filled(row.cells), task.get("labels"))
             label = f"{self.sources[0]}:{row.key}:{self._content(row)}:{columns}"
             task["labels"] = {**task.get("labels", {}), text_tasks.ROW_LABEL: label}
-            stored_task = by_number.get(row.number)
             is_stored = (
                 stored_task is not None
                 and task.setdefault("task_id", stored_task.task_id) == stored_task.task_id
@@ -245,6 +243,28 @@ def imports_of(table: Table, stored: Stored) -> list[Import]:
     sources = {source for candidate in known for source in candidate.sources}
     others = [Import.of_unknown_template(table, stored[source]) for source in stored if source not in sources]
     return [candidate for candidate in known if candidate.stored] + others
+
+
+def _indexes_in(names: list[str], words: str) -> dict[str, int]:
+    """Return the column of each name in `words`, or nothing unless each is that of exactly one column."""
+    used = [words] if _columns_named(names, words) else _FIELD.findall(words)
+    matches = {name: _columns_named(names, name) for name in used}
+    if set(map(len, matches.values())) != {1}:
+        return {}
+    return {name: index for name, (index,) in matches.items()}
+
+
+def _missing_column(words: str, table: Table) -> ValueError:
+    """Return the error for a header that lacks a column. It offers another row that has all of them."""
+    columns = f"The columns in row {table.header_row} are: {', '.join(map(repr, table.names))}"
+    for number, names in table.possible_headers():
+        if number != table.header_row and _indexes_in(names, words):
+            problem = f"--column matches row {number}, but row {table.header_row} is read as the header"
+            choice = {f"If row {number} names the columns": ("--header-row", str(number))}
+            return Unclear(f"{problem}. {columns}", choice)
+    return ValueError(
+        f"--column needs a column's name, or a template in which each {{name}} is one column. {columns}"
+    )
 
 
 def _name_mark(table: Table, index: int) -> str:

@@ -21,11 +21,14 @@ from typing import Any, Final
 from msgspec import Struct
 
 from tessera.core.documents.exact_json import document
+from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.text.safe_text import shortened
 from tessera.core.time_parsing import seconds
-from tessera.plans.records import csv_text, workbooks
+from tessera.plans.records import csv_text
 from tessera.plans.records.csv_text import SEPARATORS, TITLE_ROWS_MAX, field_name, first_row, read_rows
+from tessera.plans.records.row_choices import NUMBER, is_row_of_totals, is_row_of_units
+from tessera.plans.records.workbooks.cells import HOW_TO_CALCULATE, NO_VALUE, Worksheet
 from tessera.plans.vocabulary import priority_of
 
 REQUIRED: Final = frozenset({"queue", "kind"})
@@ -42,7 +45,6 @@ _FAILED_FORMULA: Final = re.compile(r"#(?:N/A|[A-Z]+(?:/0)?[!?])")  # #REF!, #DI
 _INTEGER: Final = re.compile(r"([+-]?\d+)(?:[.,]0{1,2})?", re.ASCII)  # a spreadsheet may add ".00"
 _WORD: Final = re.compile(r"[^\W\d_]{2}|^[Pp]\d$")  # unlike 1e3 or 2k
 _BETWEEN_IDS: Final = re.compile(r"[,;\s]+")
-_NUMBER: Final = re.compile(r"[-+#$€£]? ?\d[\d.,:/' -]*[%$€£]?")  # or a date or time
 _YEAR: Final = re.compile(r"(?:19|20)\d\d(?:-\d\d)?")  # a common name for a column
 _ADDRESS: Final = re.compile(
     r"\w+://\S+"  # a URL
@@ -50,9 +52,6 @@ _ADDRESS: Final = re.compile(
     r"|[.~]?/\S+"  # a path
     r"|\S+\.(?:com|org|net|io|pdf|docx?|xlsx?|csv|json|txt|md|html|png|jpe?g|py|js)"  # a host or a file
     r"|[A-Z]+-\d+"  # a ticket's key
-)
-_TOTAL: Final = re.compile(
-    r"(?i)(?:(?:grand |sub-?)?total[es]?|sum|summe|gesamt|average|合計|合计|итого) ?:?"
 )
 _NAME_WORDS_MAX: Final = 3  # in the header of a single column
 
@@ -86,8 +85,9 @@ class Table:
         separators: str = SEPARATORS,
         *,
         raw: bool = False,
+        header_row: int | None = None,
     ) -> None:
-        """Start reading the CSV text in `lines`, and find its header row.
+        """Start reading the CSV text in `lines`, and find its header row unless `header_row` is given.
 
         `defaults` supplies values for empty cells and missing columns.
 
@@ -100,7 +100,13 @@ class Table:
         beginning = list(islice(lines, 2 * TITLE_ROWS_MAX))
         if not "".join(beginning).strip():
             raise ValueError("the file is empty")
-        self.separator, self.header_row, names = _header(beginning, defaults.keys(), separators)
+        self._beginning = beginning
+        self._separators = separators
+        if header_row is None:
+            header = _header(beginning, defaults.keys(), separators)
+        else:
+            header = _numbered_row(header_row, beginning, separators)
+        self.separator, self.header_row, names = header
         self.rows = read_rows(chain(beginning, lines), self.separator)
         if not raw and (csv_text.RESULTS_COLUMN in names or csv_text.has_answers(names)):
             names = [csv_text.unescape(name) for name in names]
@@ -109,7 +115,8 @@ class Table:
         self.columns = _columns(names, self.header_row)
         self._unnamed = [index for index, name in enumerate(names) if not name]
         self._units_row = 0
-        self.odd_name = None if any(column.field for column in self.columns) else _data_in_header(names)
+        is_certain = header_row is not None or any(column.field for column in self.columns)
+        self.odd_name = None if is_certain else _data_in_header(names)
         if self.odd_name:
             self._warnings["header"] = (
                 f"row {self.header_row} is read as the header, but {shortened(self.odd_name, 40)!r} looks"
@@ -117,9 +124,9 @@ class Table:
             )
 
     @classmethod
-    def of_worksheet(cls, worksheet: workbooks.Worksheet, defaults: Mapping[str, Any]) -> Table:
+    def of_worksheet(cls, worksheet: Worksheet, defaults: Mapping[str, Any], header_row: int | None) -> Table:
         """Return the table in a worksheet."""
-        return cls(worksheet.lines(), defaults, ",", raw=True)
+        return cls(worksheet.lines(), defaults, ",", raw=True, header_row=header_row)
 
     @property
     def warnings(self) -> list[str]:
@@ -135,9 +142,20 @@ class Table:
         """Yield the number and cells of each row below the header, skipping empty rows."""
         rows = (row for row in islice(self.rows, self.header_row, None) if any(row[1]))
         first = list(islice(rows, 2))
-        if len(first) == 2 and _is_row_of_units(first[0][1], below=first[1][1]):
+        if len(first) == 2 and is_row_of_units(first[0][1], below=first[1][1]):
             self._units_row = first[0][0]
         yield from chain(first, rows)
+
+    def summary(self, number: int, cells: list[str]) -> str | None:
+        """Return "units" or "totals" if one of the `filled_rows` looks like that."""
+        if number == self._units_row:
+            return "units"
+        return "totals" if is_row_of_totals(cells) else None
+
+    def possible_headers(self) -> Iterator[csv_text.Row]:
+        """Yield the file's first rows, as each separator splits them."""
+        for separator in self._separators:
+            yield from islice(read_rows(self._beginning, separator, strict=False), TITLE_ROWS_MAX)
 
     def use_only(self, used: list[int]) -> None:
         """Read only these columns as input, and as plain text. Other input cells may then hold anything."""
@@ -157,15 +175,13 @@ class Table:
             if index < len(cells) and cells[index]:
                 raise ValueError(
                     f"row {number}, column {_letters(index)}: the column has no name in row {self.header_row}"
-                    " (the header). Name the column, or quote any cell that contains the separator"
+                    " (the header). Name the column, or quote any cell that contains the separator. If"
+                    " another row is the header, pass --header-row"
                 )
 
     def task(self, number: int, cells: list[str]) -> dict[str, Any]:
         """Return the task of one row."""
         self.check_width(number, cells)
-        if number == self._units_row or _is_row_of_totals(cells):
-            content = "units" if number == self._units_row else "totals"
-            self.warn(content, f"row {number} looks like a row of {content}, but becomes a task")
         task: dict[str, Any] = dict(self._defaults)
         brief: dict[str, Any] = {}
         for column in self.columns:
@@ -173,12 +189,9 @@ class Table:
             if not cell:
                 continue
             try:
-                if cell == workbooks.NO_VALUE:
-                    raise ValueError(
-                        "the formula has no result: open and save the file in a spreadsheet program"
-                    )
-                if _FAILED_FORMULA.fullmatch(cell):
-                    raise ValueError(f"{cell} is a formula error: fix or clear the cell")
+                check_formula(cell)
+                if column.name == NO_VALUE:
+                    raise ValueError(f"its name is a formula without a result: {HOW_TO_CALCULATE}")
                 if column.is_repeated:
                     brief.setdefault(column.name, []).append(cell)
                 elif column.field is None:
@@ -196,7 +209,7 @@ class Table:
                         )
                 else:
                     task[column.field] = _READERS.get(column.field, str)(cell)
-            except ValueError as error:
+            except (ValueError, InvalidRequest) as error:
                 raise ValueError(f"row {number}, {column.place}: {error}") from error
         if not task.keys() >= REQUIRED:
             raise ValueError(f"row {number}: the {min(REQUIRED - task.keys())} cell is empty")
@@ -209,6 +222,14 @@ class Table:
                 "`brief` column: remove one"
             )
         return {**task, "brief": {**brief_cell, **brief}}
+
+
+def check_formula(cell: str) -> None:
+    """Raise `ValueError` if a cell has a formula that failed, or that was never calculated."""
+    if cell == NO_VALUE:
+        raise ValueError(f"the formula has no result: {HOW_TO_CALCULATE}")
+    if _FAILED_FORMULA.fullmatch(cell):
+        raise ValueError(f"{cell} is a formula error: fix or clear the cell")
 
 
 def fields_among(names: Set[str]) -> frozenset[str]:
@@ -240,6 +261,19 @@ def _header(beginning: list[str], passed_fields: Set[str], separators: str) -> t
             f"{' and '.join(f'--{name}' for name in sorted(required, reverse=True))}"
         )
     return header
+
+
+def _numbered_row(number: int, beginning: list[str], separators: str) -> tuple[str, int, list[str]]:
+    """Return the row that the user has named as the header, with the separator that splits it most."""
+    readings = [
+        (separator, number, cells)
+        for separator in separators
+        for _, cells in islice(read_rows(beginning, separator, strict=False), number - 1, number)
+        if any(cells)
+    ]
+    if not readings:
+        raise ValueError(f"row {number} is empty: pass the number of the row with the column names")
+    return max(readings, key=lambda reading: len(reading[2]))
 
 
 def _row_naming(fields: Set[str], beginning: list[str], separators: str) -> tuple[str, int, list[str]] | None:
@@ -319,18 +353,7 @@ _READERS: Final[dict[str, Any]] = {
 def _data_in_header(header: list[str]) -> str | None:
     """Return a cell of the header that looks like data instead of a column's name, or None."""
     for cell in header:
-        if _ADDRESS.fullmatch(cell) or (_NUMBER.fullmatch(cell) and not _YEAR.fullmatch(cell)):
+        if _ADDRESS.fullmatch(cell) or (NUMBER.fullmatch(cell) and not _YEAR.fullmatch(cell)):
             return cell
     is_sentence = len(header) == 1 and len(header[0].split()) > _NAME_WORDS_MAX
     return header[0] if is_sentence else None
-
-
-def _is_row_of_units(cells: list[str], *, below: list[str]) -> bool:
-    """Return True if the first row has only words, such as "kg", where the row below it has numbers."""
-    above_numbers = [cell for cell, other in zip(cells, below, strict=False) if _NUMBER.fullmatch(other)]
-    return any(above_numbers) and not re.search("[0-9]", "".join(above_numbers))
-
-
-def _is_row_of_totals(cells: list[str]) -> bool:
-    """Return True if a row starts with a word such as "Total"."""
-    return bool(_TOTAL.fullmatch(next(filter(None, cells), "")))

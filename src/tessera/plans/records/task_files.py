@@ -12,8 +12,10 @@ from typing import Any, BinaryIO, Final, NamedTuple
 
 from tessera.core.documents.exact_json import DocumentTooLarge, documents
 from tessera.core.text.text_decoding import NotText, TextReader
-from tessera.plans.records.tables import Table, fields_among, has_header
-from tessera.plans.records.workbooks import SUFFIXES, Worksheet
+from tessera.plans.records.row_choices import RowChoices
+from tessera.plans.records.tables import Table, check_formula, fields_among, has_header
+from tessera.plans.records.workbooks import SUFFIXES
+from tessera.plans.records.workbooks.cells import Worksheet
 from tessera.plans.structured import json_formats
 from tessera.plans.structured.unknown import largest_array
 from tessera.plans.vocabulary import priority_of
@@ -45,6 +47,8 @@ class TaskFile:
         defaults: Mapping[str, Any] = {},
         *,
         raw: bool = False,
+        header_row: int | None = None,
+        row_choices: Mapping[str, str | None] = {},
     ) -> None:
         """Wrap an open file of tasks, or a worksheet.
 
@@ -52,12 +56,16 @@ class TaskFile:
 
         `raw` matters only for CSV written by `tessera results`, which escapes spreadsheet formulas with a
         leading apostrophe. Set `raw` to keep those apostrophes instead of removing them.
+
+        `row_choices` has the user's choices for rows that may not be meant as tasks.
         """
         self._raw = raw
         self._defaults = defaults
         self.worksheet = file if isinstance(file, Worksheet) else None
         self.text = TextReader(io.BytesIO() if isinstance(file, Worksheet) else file, encoding)
         self.name = name
+        self.choices = RowChoices(row_choices, self.worksheet.hidden_rows if self.worksheet else frozenset())
+        self._header_row = header_row
         self.table: Table | None = None
         self._in_briefs: set[str] = set()
         self._has_closed_issues = False
@@ -87,23 +95,45 @@ class TaskFile:
     def open_table(self) -> Table | None:
         """Read the header if the file is a table. Return None if it is JSON."""
         if self.table is None and self.worksheet:
-            self.table = Table.of_worksheet(self.worksheet, self._defaults)
+            self.table = Table.of_worksheet(self.worksheet, self._defaults, self._header_row)
         if self.table is None and (self.name.lower().endswith(TABLES) or not _is_json(self.text.beginning)):
-            self.table = Table(self.text.lines(), self._defaults, raw=self._raw)
+            self.table = Table(self.text.lines(), self._defaults, raw=self._raw, header_row=self._header_row)
         return self.table
 
     def line_tasks(self) -> Iterator[FileTask]:
         """Yield the text of each line that has any. In a worksheet's row, tabs separate the cells."""
-        lines = map("\t".join, self.worksheet.rows) if self.worksheet else self.text.lines()
-        for number, line in enumerate(lines, 1):
+        lines = self._worksheet_lines(self.worksheet) if self.worksheet else enumerate(self.text.lines(), 1)
+        for number, line in lines:
             if words := line.strip():
                 yield FileTask(f"line {number}", words)
+
+    def _worksheet_lines(self, worksheet: Worksheet) -> Iterator[tuple[int, str]]:
+        for number, cells in enumerate(worksheet.rows, 1):
+            if not self.choices.admits(number):
+                continue
+            try:
+                for cell in cells:
+                    check_formula(cell)
+            except ValueError as error:
+                raise ValueError(f"row {number}: {error}") from error
+            yield number, "\t".join(cells)
+
+    def may_need_choice(self) -> bool:
+        """Read the whole table, and return True if a row is of a kind for which the user has not chosen."""
+        if self.worksheet and any(map(self.choices.may_ask, self.worksheet.hidden_rows)):
+            return True
+        table = self.open_table()
+        return table is not None and any(
+            self.choices.may_ask(number, table.summary(number, cells))
+            for number, cells in table.filled_rows()
+        )
 
     def tasks(self) -> Iterator[FileTask]:
         """Yield the tasks in order without loading the whole file."""
         if table := self.open_table():
             for row, cells in table.filled_rows():
-                yield FileTask(f"row {row}", table.task(row, cells))
+                if self.choices.admits(row, table.summary(row, cells)):
+                    yield FileTask(f"row {row}", table.task(row, cells))
             return
         try:
             for number, (line, document) in enumerate(documents(self.text.read)):
