@@ -13,6 +13,7 @@ _RETRY: Final = "--queue --error --dry-run --yes --from-step --message"
 # The options that most users need, for each command that has many.
 COMMON_OPTIONS: Final = {
     "enqueue": "--file --column --input --to --wait --priority --delay --title --kind",
+    "enqueue-batch": "--queue --kind --format --dry-run",
     "work": "--parallel --drain --once --text --worker",
     "results": "--state --output --sheet --csv --json",
     "search": _SEARCH,
