@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import threading
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, Literal
 
@@ -29,6 +29,7 @@ from tessera.durable.history.entries import (
     Event,
     Forked,
     Identity,
+    Kind,
     Patched,
     Received,
     Refused,
@@ -42,6 +43,7 @@ from tessera.durable.history.entries import (
 _DISCARDED: Final = "discarded"  # in place of a call's group and inputs, so that no call matches its record
 STOP_PREFIX: Final = "stopped:"
 Remedy = Literal["reuse", "rerun"]
+Rewrite = Mapping[str, str]  # texts in a call's inputs, each with the one that its record has instead
 
 
 @dataclass(eq=False, slots=True)
@@ -73,6 +75,7 @@ class History:
     Attributes:
         lock: Guards the history and its replays, because steps can run in threads.
         former_ids: The task's id, paired with each id that it had before a retry.
+        accepted_texts: The texts whose change in a step's inputs an operator has accepted.
         decisions: What an operator has decided about earlier replays that stopped with `CodeChanged`.
         results: The outcomes of steps and children.
         retryable_failures: The failures that no effect relies on.
@@ -92,6 +95,7 @@ class History:
         self.entries: list[Entry] = []
         self.records: dict[str, Record] = {}
         self.former_ids: list[tuple[str, str]] = []
+        self.accepted_texts: dict[str, str] = {}
         self.decisions = Decisions()
         self.results = self.retryable_failures = self.all_failures = 0
         self.generation = self.fruitless_attempts = 0
@@ -124,6 +128,16 @@ class History:
             self._save(entry, columns)
             self._apply(entry)
         return entry
+
+    def rewrites(self, kind: Kind) -> list[Rewrite]:
+        """Return the ways in which a call's inputs may differ from its record's.
+
+        An operator's decision about one step's result does not extend to an answer or to a child's result.
+        """
+        rewrites = [{task_id: former_id} for task_id, former_id in self.former_ids]
+        if kind == "step" and self.accepted_texts:
+            return [*rewrites, *(each | self.accepted_texts for each in [{}, *rewrites])]
+        return [*rewrites]
 
     def inside(self, outer: str) -> list[Record]:
         """Return the calls inside the step with the key `outer`, or the function's own calls for ""."""
@@ -286,11 +300,14 @@ class Decisions:
 
     Attributes:
         by_cause: The latest decision about each cause.
+        reused_inputs: By key, the recorded inputs of the steps whose change was accepted, as `display.py`
+            describes them.
         rerun_before: Calls that were recorded before this position may be replaced.
     """
 
     def __init__(self, rows: Iterable[models.Step] = ()) -> None:
         self.by_cause: dict[str, Remedy] = {}
+        self.reused_inputs: dict[str, str] = {}
         self.rerun_before = 0
         stop = None
         for row in rows:
@@ -300,3 +317,5 @@ class Decisions:
                 self.by_cause |= dict.fromkeys(stop["causes"], row.output)
                 if row.output == "rerun":
                     self.rerun_before = stop["entries"]
+                else:
+                    self.reused_inputs |= stop.get("inputs", {})

@@ -162,10 +162,10 @@ class Replay:
 
         The code inside a step is free to change, so any other call is new.
         """
-        former_ids = self._history.former_ids
+        rewrites = self._history.rewrites(call.kind)
         for record in self.reusable(call):
             old = record.identity
-            is_same = call.explicit or not call.inputs.difference(old.exact, old.check, former_ids)
+            is_same = call.explicit or not call.inputs.difference(old.exact, old.check, rewrites)
             if is_same and record.first and not self._history.is_retryable(record.first):
                 return record
         return None
@@ -200,7 +200,7 @@ class Replay:
         arguments = cause_of(call.name, ARGUMENTS)
         if not recorded.exact:
             text_by_cause[arguments] = "an argument"
-        elif argument := inputs.difference(recorded.exact, recorded.check, history.former_ids):
+        elif argument := inputs.difference(recorded.exact, recorded.check, history.rewrites(call.kind)):
             is_renamed = argument == FUNCTION and call.explicit and call.explicit == recorded.explicit
             if not (is_renamed or ARGUMENTS in rotated):
                 text_by_cause[arguments] = argument

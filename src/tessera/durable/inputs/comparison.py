@@ -8,12 +8,12 @@ with the hashes that a recorded call has left for this comparison.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
-from functools import cached_property
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from functools import cached_property, partial
 from typing import Any, Final
 
 from tessera.durable.history.entries import Identity, digest
-from tessera.durable.history.log import History
+from tessera.durable.history.log import History, Rewrite
 from tessera.durable.inputs.objects import Lifetimes, changing_globals
 from tessera.durable.inputs.snapshot import (
     HASH_CHARS,
@@ -108,18 +108,17 @@ class Inputs:
         return {"explicit": hashes, "classes": list(map(list, self._classes))}
 
     def difference(
-        self, exact: str, check: dict[str, Any] | None, former_ids: Iterable[tuple[str, str]] = ()
+        self, exact: str, check: dict[str, Any] | None, rewrites: Iterable[Rewrite] = ()
     ) -> str | None:
         """Name an argument that differs from a recorded call's, or return None if all of them match.
 
-        `former_ids` pairs the task's id with each id that it had before a retry.
+        They also match if they do after one of the `rewrites`.
         """
         differing = self._differing(self._arguments, exact, check)
         if differing is None:
             return None
-        for task_id, former_id in former_ids:
-            as_before_retry = with_text_replaced(self._arguments, task_id, former_id)
-            if self._differing(as_before_retry, exact, check) is None:
+        for rewrite in rewrites:
+            if self._differing(_rewritten(self._arguments, rewrite), exact, check) is None:
                 return None
         return differing
 
@@ -209,7 +208,7 @@ class Surroundings:
         recorded = check.get("around", check.get("traits", {}) | check.get("captured", {}))  # as in 0.4
         now = self._stored_hashes(check.get("classes", ()))
         changed = check.get("changed", ())
-        former = [self._stored_hashes(check.get("classes", ()), pair) for pair in self.run.former_ids]
+        former = [self._stored_hashes(check.get("classes", ()), each) for each in self.run.rewrites()]
         equal = {name for name in now if any(hashes[name] == recorded.get(name) for hashes in (now, *former))}
         objects = self._other_objects(check)
         same_inputs = equal & self.captured.keys()
@@ -267,16 +266,22 @@ class Surroundings:
         snapshot = self._watched.get(f"*{label}") or self._watched.get(_root(label))
         return snapshot is not None and id(snapshot.value) in self.run.lifetimes.all_older
 
-    def _stored_hashes(self, classes: list[list[str]], ids: tuple[str, str] | None = None) -> dict[str, str]:
-        """Return the hashes by label, as they are stored. `ids` is one of the run's `former_ids`."""
+    def _stored_hashes(self, classes: list[list[str]], rewrite: Rewrite | None = None) -> dict[str, str]:
+        """Return the hashes by label, as they are stored. `rewrite` is applied first."""
         hashed = hasher(classes, only_known=True)
         traits = self.traits
         captured = self.captured
-        if ids:
-            traits = {label: short_hash(with_text_replaced(self.outlines[label], *ids)) for label in traits}
-            captured = with_text_replaced(captured, *ids)
+        if rewrite:
+            traits = {label: short_hash(_rewritten(self.outlines[label], rewrite)) for label in traits}
+            captured = _rewritten(captured, rewrite)
         hashes = traits | dict(zip(self.captured, map(hashed, captured.values()), strict=False))
         return {label: self.run.salted(each) for label, each in hashes.items()}
+
+
+def _rewritten(outline: Any, rewrite: Rewrite) -> Any:
+    for current, recorded in rewrite.items():
+        outline = with_text_replaced(outline, current, recorded)
+    return outline
 
 
 def _root(label: str) -> str:
@@ -288,7 +293,7 @@ class RunState:
     """The state of one run. Create it before the task function is called.
 
     Attributes:
-        former_ids: See `History`.
+        rewrites: Returns `History.rewrites` for a step.
         changed_attributes: The names of the attributes that recorded steps have changed in any object.
         salt: Makes the stored hash of a captured credential unique to this task. It is empty for a history
             that version 0.4 began.
@@ -299,14 +304,14 @@ class RunState:
         self.objects = ObjectStates(self.lifetimes)
         self.salt = ""
         self._secrets = Secrets()  # a variable that the function sets later may identify an item
-        self.former_ids: list[tuple[str, str]] = []
+        self.rewrites: Callable[[], list[Rewrite]] = list
         self.changed_attributes: set[str] = set()
         self.clients: dict[int, object] = {}  # those that steps have stored in their inputs, by id
 
     def load(self, history: History, scope: str) -> None:
         """Learn what earlier runs have recorded. `scope` is that of the journal."""
         calls = [each.identity for each in history.records.values()]
-        self.former_ids = history.former_ids
+        self.rewrites = partial(history.rewrites, "step")
         self.salt = next(_salts(calls), digest("salt", scope)[:12])
         self.objects.load(history.entries, self.salt)
         labels = (label for call in calls if call.check for label in call.check.get("changed", ()))

@@ -109,6 +109,7 @@ class Execution:
         unawaited: The error for a call that was discarded without `await`, or None.
         needs_cleanup: True if the function tried to start a step or a wait while it was being unwound.
         mismatch: The first recorded call that was replaced, and a description of the new call's inputs.
+        stopped_inputs: The description of that record's inputs by its key, if it is a step's.
         running: The steps whose functions are running, with their asyncio tasks.
         begun: The steps that have no recorded outcome, from their call until they return.
         unfunded: Those of them that a spent budget holds back.
@@ -130,6 +131,7 @@ class Execution:
     replay: Replay
     probe: Probe | None = None
     mismatch: tuple[Record, str | None] | None = None
+    stopped_inputs: Mapping[str, str] = {}
     awaits_limit = has_recorded_cost = False
     abandoned = ""
     crash: Crash | None = None
@@ -250,6 +252,11 @@ class Execution:
     def note_mismatch(self, replaced: Record, inputs: str | None) -> None:
         """Remember the first record that a call does not match, and a description of that call's inputs."""
         self.mismatch = self.mismatch or (replaced, inputs)
+
+    def note_recorded_inputs(self, step: Record, inputs: str | None) -> None:
+        """Remember the recorded inputs of the step at which this run stops, for the operator's decision."""
+        if inputs:
+            self.stopped_inputs = {step.identity.key: inputs}
 
     def keep_changes_in_order(self, entry: Entry, redo: Callable[[], object]) -> None:
         """Note that `redo` has repeated a step's changes to its inputs, and repeat those of later steps.

@@ -15,6 +15,7 @@ from tessera.durable.history.calls import THREAD, Call
 from tessera.durable.history.entries import End, Entry
 from tessera.durable.history.log import Record
 from tessera.durable.history.replay import Replay
+from tessera.durable.inputs import changed_texts
 from tessera.durable.inputs.changes import Changes
 from tessera.durable.inputs.comparison import ARGUMENTS, cause_of
 from tessera.durable.running.execution import Execution
@@ -63,6 +64,17 @@ def replace_record(execution: Execution, replay: Replay, call: Call, replaced: R
     else:
         execution.note_mismatch(replaced, call.describe_inputs() if replaced.name == call.name else None)
         execution.changed(replay.describe_change(call, replaced), "rerun")
+
+
+def extend_decision(execution: Execution, step: Call) -> None:
+    """If an operator has accepted a step's changed inputs, accept the same change in later steps.
+
+    Otherwise a new id or a temporary directory would stop the task once for each step that gets it.
+    """
+    recorded = execution.history.decisions.reused_inputs.get(step.identity.key)
+    if recorded and (current := step.describe_inputs()):
+        with execution.history.lock:
+            execution.history.accepted_texts |= changed_texts.between(current, recorded)
 
 
 def run_again(execution: Execution, record: Record) -> NoReturn:

@@ -174,6 +174,7 @@ class StepCall(Call):
         while (entry := await self._calls.outcome(self)) is not None:
             check_earlier_write(self._execution, self)
             recorded_secrets.check(self._execution, self, entry)
+            replay_checks.extend_decision(self._execution, self)
             if not replay_checks.repeat_changes(self._execution, self, self._changes, entry):
                 inside = _InsideStep(self._execution, self, self._calls.scheduler(), asyncio.current_task())
                 with inside, self._running_again(entry):
@@ -231,6 +232,7 @@ class StepCall(Call):
         if entry is not None:
             check_earlier_write(self._execution, self)
             recorded_secrets.check(self._execution, self, entry)
+            replay_checks.extend_decision(self._execution, self)
             if not replay_checks.repeat_changes(self._execution, self, self._changes, entry):
                 with self._running_again(entry):
                     self._run_tries_blocking()
