@@ -148,6 +148,7 @@ async def _describe_change(execution: Execution, replaced: Record, now: str | No
         difference = f"{call} has changed since an earlier attempt"
     elif now and replaced.end:
         was = await execution.journal.recorded_input(replaced.end.key)
+        execution.note_recorded_inputs(replaced, was)
     elif any(key.startswith(PLAN_PREFIX) for key in execution.journal.stored):
         difference += (
             f". If {replaced.name!r} handled an error that you have fixed, retry with --from-failure"
@@ -291,7 +292,11 @@ async def _stop(calls: Dispatcher, stop: CodeChanged) -> tuple[Any, BaseExceptio
     if running := [each.group for each in groups if each.size and each.ended_at is None]:
         fields = {"groups": running, "wake_in": None, "wake_on_all": True, "needs_cleanup": True}
         return Suspend(fields, reports.SPLIT), None
-    output = {"causes": list(stop.causes), "entries": len(execution.history.entries)}
+    output = {
+        "causes": list(stop.causes),
+        "entries": len(execution.history.entries),
+        "inputs": execution.stopped_inputs,
+    }
     journal.add(
         {"key": STOP_PREFIX + journal.new_key(), "name": "stop", "kind": "internal", "output": output}
     )
