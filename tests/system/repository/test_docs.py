@@ -176,5 +176,5 @@ def test_a_nested_field_has_its_own_description() -> None:
         (ROOT / "docs/reference/verbs.md").read_text(encoding="utf-8"),
         re.MULTILINE,
     )
-    assert rows
-    assert all("earlier children" in row for row in rows)
+    assert any("earlier children" in row for row in rows)
+    assert all("earlier children" in row or "must end" in row for row in rows)

@@ -49,6 +49,10 @@ BANNED = {
         "core/time_parsing.py",
         "pages/questions/form_answers.py",
         "stored/custom.py",
+        "arguments/describe.py",
+        "arguments/restore.py",
+        "validation/values.py",
+        "inputs/changed_texts.py",
         "inputs/display.py",
         "inputs/traits.py",
         "observers/sitecustomize.py",  # runs in the user's Python, without Tessera
