@@ -2,20 +2,31 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
 import signal
 import sys
 import time
 from collections import Counter
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from tessera.client import AsyncTessera
 from tessera.core import retries
-from tessera.worker import circuit_breaker, link, program
+from tessera.core.runtime import real_runtime
+from tessera.monitoring.alerts.details import details_of
+from tessera.monitoring.alerts.messages import title_of
+from tessera.worker import Worker, circuit_breaker, link, program, silence
+from tessera.worker.circuit_breaker import AgentAccount
+from tessera.worker.command_handler import CommandHandler, Unattended
+from tessera.worker.worker import Shutdown
 from tests.cli.scripts import script
+from tests.monitoring.alerts.rules import poll_once
 from tests.wake.conftest import until
 
 pytestmark = pytest.mark.costly
@@ -58,14 +69,76 @@ def short_leases(store, monkeypatch) -> None:
 
 
 @pytest.mark.usefixtures("short_leases")
-@pytest.mark.parametrize(("name", "state"), [("claude", "done"), ("other", "dead")])
-def test_only_an_agent_program_may_be_silent_for_longer(cli, store, monkeypatch, name, state) -> None:
+@pytest.mark.parametrize(("name", "state"), [("claude", "dead"), ("other", "done")])
+def test_by_default_only_an_agent_programs_silence_is_limited(cli, store, monkeypatch, name, state) -> None:
     monkeypatch.setattr(program, "DEFAULT_LEASE_SECONDS", 9)
-    store.enqueue("q", "Think")
+    monkeypatch.setattr(program, "AGENT_SILENCE_SECONDS", 15)
+    task_id = store.enqueue("q", "Think")
+    waits = """until grep -q '"fencing_token":[3-9]' "$TESSERA_LEASE_FILE"; do sleep 1; done"""
 
-    cli(*WORK, "--drain", "--", script(name, "sleep 17; echo Answer"))
+    cli(*WORK, "--drain", "--", "env", script(name, waits if state == "done" else "sleep 1000"))
 
-    assert [each for each, _ in outcomes(store)] == [state]
+    task = store.task(task_id)
+    assert (task.state, "printed nothing for 15 s" in (task.last_error or "")) == (state, state == "dead")
+
+
+@pytest.fixture
+def short_silence(monkeypatch) -> None:
+    monkeypatch.setattr(silence, "REPORT_SECONDS_MIN", 1)
+    monkeypatch.setattr(silence, "CHECK_SECONDS", 0.05)
+    monkeypatch.setattr(silence, "POLL_SECONDS", 0.2)
+
+
+@contextmanager
+def command_running(store, *, expects_success: bool = True) -> Iterator[None]:
+    """Run a command that prints when the file `print` appears, and ends when the block does."""
+    body = "until test -e end; do test -e print && echo on; sleep 0.05; done; " + str(expects_success).lower()
+    worker = Worker("q", store.as_key(store.issue_key(queues=["q"]).key), name="w1")
+    account = AgentAccount(worker.finish, print, real_runtime(), program=None, may_wait=False, may_stop=True)
+    unattended = Unattended(program.CommandLimits(None, is_agent=False), account, Shutdown())
+    worker.handles()(CommandHandler(("sh", "-c", body), {}, unattended=unattended))
+    with ThreadPoolExecutor() as pool:
+        run = pool.submit(worker.run_once)
+        try:
+            yield
+        finally:
+            Path("end").touch()
+        run.result()
+
+
+def open_questions(store) -> list:
+    return store.questions(open=True).questions
+
+
+@pytest.mark.usefixtures("short_silence")
+def test_a_long_silence_needs_attention_until_the_command_prints(cli, store) -> None:
+    task_id = store.enqueue("q", "Dump the orders")
+
+    with command_running(store):
+        until(lambda: open_questions(store), "the report")
+        (problem,) = json.loads(cli("status", "--json").stdout)["attention"]
+        (alert,) = poll_once(store, real_runtime())
+        Path("print").touch()
+        until(lambda: not open_questions(store), "the withdrawal")
+
+    assert (problem["type"], problem["task_id"]) == ("idle", task_id)
+    assert problem["summary"].startswith("Dump the orders: no output from its command since")
+    assert title_of(details_of(alert)) == 'q: "Dump the orders" is silent'
+    assert outcomes(store) == [("done", 0)]
+
+
+@pytest.mark.usefixtures("short_silence")
+def test_a_report_of_silence_ends_with_its_attempt(cli, store) -> None:
+    task_id = store.enqueue("q", "Dump")
+    killed = store.claim("q", "killed")
+    left = store.ask(task_id, killed.fencing_token, "Silent", purpose="problem", subject={"kind": "idle"})
+    store.release(task_id, killed.fencing_token)
+
+    with command_running(store, expects_success=False):
+        until(lambda: [each.asked_by for each in open_questions(store)] == ["w1"], "the new report")
+
+    assert store.question(left.question_id).withdrawn_at
+    assert (outcomes(store), open_questions(store)) == ([("ready", 1)], [])
 
 
 @pytest.mark.usefixtures("short_leases")

@@ -10,7 +10,7 @@ from enum import StrEnum
 from typing import Final
 
 from tessera.core.limits import SECOND_US
-from tessera.core.purposes import MISSING_WORK
+from tessera.core.purposes import IDLE, MISSING_WORK
 from tessera.core.timestamps import instant_us
 from tessera.queue.models import Question
 
@@ -24,7 +24,7 @@ class Kind(StrEnum):
     CHECKOUT = "checkout"  # the user's uncommitted changes, rebase or diverged branch
     DEPENDENCY = "dependency"  # such a task is parked instead; see `tessera.landing.dependencies`
     HIDDEN_CONTENT = "hidden-content"  # a file that would be replaced has content that git does not see
-    IDLE = "idle"  # the agent still runs, but has been silent for as many seconds as the subject says
+    IDLE = IDLE  # the agent or command still runs, but has been silent for the subject's `seconds`
     MISSING_WORK = MISSING_WORK["kind"]  # the target branch lacks landed work that the task needs
     PROGRAM = "program"  # the agent's program or command cannot start
     REMOTE = "remote"

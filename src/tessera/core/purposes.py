@@ -24,7 +24,7 @@ Purpose = Literal[
     "failures",  # a worker has stopped, because its tasks keep failing
     "landing",  # a merge needs approval [target, and each reason]
     "permission",  # an agent wants to do something [action, what, in, files, with, incomplete]
-    "problem",  # something blocks the task [kind, and seconds if an agent is idle]
+    "problem",  # something blocks the task [kind, and seconds if it is `IDLE`]
     "pull_request",  # an agent cannot make a pull request ready to merge
     "review",  # work awaits a review [tasks (separated by spaces), commit, diff]
     "session",  # a live agent waits for a person [`INTERRUPTED_AT`]
@@ -38,6 +38,8 @@ FOR_PERSON: Final[Subject] = {"answerer": "person"}
 FOR_SENDER: Final[Subject] = {"answerer": "sender"}
 # The subject of the only `problem` question that an agent may answer.
 MISSING_WORK: Final[Subject] = {"kind": "missing-work"}
+# The kind of `problem` that reports a silent agent or command. The API key that asks it may withdraw it.
+IDLE: Final = "idle"
 # The subject of a `session` question that holds back its task: when the user interrupted it, in microseconds.
 INTERRUPTED_AT: Final = "interrupted_at"
 

@@ -246,10 +246,12 @@ class CommandHandler:
         ended = asyncio.ensure_future(process.wait_async())
         stop: Stop = asyncio.get_running_loop().create_future()
         futures: list[asyncio.Future[Any]] = [ended, stop, asyncio.ensure_future(context.told())]
+        silence = None
         if self._unattended:
-            futures.append(
-                asyncio.ensure_future(self._unattended.limits.enforce(program, context.held_lease, stop))
-            )
+            limits = self._unattended.limits
+            silence = limits.silence_report(program, context.held_lease)
+            futures.append(asyncio.ensure_future(limits.enforce(program, context.held_lease, stop)))
+            futures.append(asyncio.ensure_future(silence.watch()))
         try:
             await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
             if ended.done():
@@ -264,6 +266,9 @@ class CommandHandler:
         finally:
             for future in futures:
                 future.cancel()
+            if silence:
+                with suppress(asyncio.CancelledError):  # during shutdown, the result matters more
+                    await silence.close()
 
     async def _was_shut_down(self, process: ChildProcess) -> bool:
         """Return True if the signal that is stopping the worker has also ended the command."""
@@ -365,12 +370,23 @@ def cannot_run(program: str, error: OSError) -> TesseraError:
 
 def starts_agent(command: Sequence[str]) -> bool:
     """Return True if a command starts an agent program, directly or through a launcher such as `timeout`."""
+    word = _launched(command)
+    names = (word, word.split()[0]) if word else ()  # the latter for a shell's command line
+    return any(program_of([_PACKAGE_SUFFIX.sub("", name)]) for name in names)
+
+
+def agent_reads_input(command: Sequence[str]) -> bool:
+    """Return True if a command's standard input goes to an agent program, and not to a subshell."""
+    word = _launched(command)
+    return starts_agent(command) and "$(" not in word and "`" not in word
+
+
+def _launched(command: Sequence[str]) -> str:
+    """Return a command's first word after any launchers and their arguments, or an empty string."""
     for word in filter(str.strip, command):
         if not _LAUNCHER_ARGUMENT.match(word) and PurePath(word).name not in _LAUNCHERS:
-            names = word, word.split()[0]  # the latter for a shell's command line
-            has_other_reader = "$(" in word or "`" in word
-            return not has_other_reader and any(program_of([_PACKAGE_SUFFIX.sub("", name)]) for name in names)
-    return False
+            return word
+    return ""
 
 
 class Briefing:

@@ -1,8 +1,8 @@
 """Run an external command once for a lease, within its limits, and interpret its exit code and output.
 
 A *lease* is the worker's right to the task until a deadline. `Program` runs the command, `judge` turns its
-exit code and output into a `Verdict`, and `CommandLimits` renews the lease and stops a command that runs too
-long or stays silent.
+exit code and output into a `Verdict`, and `CommandLimits` renews the lease and stops a command that
+exceeds a limit.
 """
 
 from __future__ import annotations
@@ -34,6 +34,7 @@ from tessera.core.timestamps import format_duration, instant_us
 from tessera.worker.agent_runs import AgentRun, parse_run
 from tessera.worker.held_lease import QUERY_SECONDS, HeldLease
 from tessera.worker.outcomes import Failed, Release
+from tessera.worker.silence import SilenceReport
 
 SCRATCH_PREFIX: Final = "tessera-work."  # name prefix of the temporary directories
 STDOUT_BYTES_MAX: Final = 4 * OUTPUT_BYTES_MAX  # leaves room for whitespace and escapes
@@ -237,6 +238,10 @@ class Program:
         """How much the started command has printed on stdout."""
         return os.fstat(self._stdout.fileno()).st_size
 
+    def printed_bytes(self) -> int:
+        """Return how much the started command has printed on stdout and stderr together."""
+        return sum(os.fstat(file.fileno()).st_size for file in self.output_files)
+
     def last_output(self) -> str:
         """Return the end of the command's stdout and of its stderr."""
         ends = (
@@ -257,7 +262,7 @@ class Program:
         """Return True if the command has printed anything since the previous call."""
         if self._is_closed:
             return False
-        size = sum(os.fstat(file.fileno()).st_size for file in (self._stdout, self._stderr))
+        size = self.printed_bytes()
         before, self._printed = self._printed, size
         return size > before
 
@@ -315,7 +320,8 @@ def _tail(file: Any, limit: int = ANALYZED_BYTES_MAX) -> bytes:
 class CommandLimits:
     """Holds the leases of one worker's commands for as long as they run, and decides when they must stop.
 
-    With a `timeout` in seconds, a command may be silent until then.
+    With a `timeout` in seconds, a command may be silent until then. Otherwise silence stops it only after a
+    `lease_seconds` that a person has chosen, or after an agent program's hour.
 
     Why: docs/decisions/clients-and-workers.md#the-worker-enforces-a-commands-time-limit
     """
@@ -327,20 +333,27 @@ class CommandLimits:
         self._read_us = 0
         self._running: set[str] = set()  # the worker's leased tasks, as of `_read_us`
 
+    def silence_report(self, program: Program, held: HeldLease) -> SilenceReport:
+        """Return what reports the silence of a command that has just started."""
+        return SilenceReport(
+            held, program.printed_bytes, partial(self._silence_limit, held, _lease_seconds(held))
+        )
+
     async def enforce(self, program: Program, held: HeldLease, stop: Stop) -> None:
         """Run until cancelled, and resolve `stop` if the command must stop."""
         await asyncio.gather(self._keep_lease(held, stop), self._watch(program, held, stop))
 
+    async def _silence_limit(self, held: HeldLease, lease_seconds: float) -> float | None:
+        """Return the seconds for which a command may be silent, or None if there is no limit."""
+        if self._timeout is not None:
+            return self._timeout
+        if lease_seconds != DEFAULT_LEASE_SECONDS:
+            return lease_seconds
+        return AGENT_SILENCE_SECONDS if self._is_agent else None
+
     async def _keep_lease(self, held: HeldLease, stop: Stop) -> None:
         """Renew each lease at its end, even while the command stops, so that no retry starts beside it."""
-        lease_seconds = (
-            instant_us(held.lease.hard_expires_at) - instant_us(held.lease.claimed_at)
-        ) / SECOND_US
-        silence_seconds_max = (
-            AGENT_SILENCE_SECONDS
-            if self._is_agent and lease_seconds == DEFAULT_LEASE_SECONDS
-            else lease_seconds
-        )
+        lease_seconds = _lease_seconds(held)
         silent_seconds = 0.0
         silent_token = None  # of the last renewal without a sign of life
         tried_deadline = None  # the last deadline that this has tried to move
@@ -363,8 +376,9 @@ class CommandLimits:
             ):  # the command may have ended the lease
                 continue
             silent_token = held.lease.fencing_token
-            if self._timeout is None and silent_seconds + 2 * margin >= silence_seconds_max:
-                reason = _stopped("printed nothing", silence_seconds_max)
+            limit = None if self._timeout else await self._silence_limit(held, lease_seconds)
+            if limit is not None and silent_seconds + 2 * margin >= limit:
+                reason = _stopped("printed nothing", limit)
                 _resolve(stop, Failed(f"{reason}. To allow more, use --timeout"))
 
     async def _watch(self, program: Program, held: HeldLease, stop: Stop) -> None:
@@ -396,6 +410,11 @@ class CommandLimits:
                 page = await link.store.find_tasks(state="leased", worker=held.lease.worker, limit=PAGE_MAX)
                 self._running = {task.task_id for task in page.tasks}
         return held.lease.task_id in self._running
+
+
+def _lease_seconds(held: HeldLease) -> float:
+    """Return the duration of a lease that has not been renewed yet."""
+    return (instant_us(held.lease.hard_expires_at) - instant_us(held.lease.claimed_at)) / SECOND_US
 
 
 def _stopped(what: str, seconds: float) -> str:

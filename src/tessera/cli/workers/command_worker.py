@@ -22,6 +22,7 @@ from tessera.worker.command_handler import (
     Briefing,
     CommandHandler,
     Unattended,
+    agent_reads_input,
     run_worker,
     starts_agent,
     store_environment,
@@ -48,7 +49,7 @@ def run(
     command = params["command"]
     once = params["once"]
     drain = params["drain"]
-    has_context = starts_agent(command) if params["context"] is None else params["context"]
+    has_context = agent_reads_input(command) if params["context"] is None else params["context"]
     needs_choice = params["context"] is None and not has_context
     if needs_choice:
         check_queues(store, [params["queue"], *params["also"]], params["kinds"])
@@ -56,7 +57,7 @@ def run(
         results = command_lines.command("results", params["queue"])
         click.echo(f"Taking tasks until you press Ctrl-C. For the answers: {results}", err=True)
     program = program_of(command)
-    is_agent = program is not None
+    is_agent = starts_agent(command)
     account = AgentAccount(
         worker.finish,
         log.warning,

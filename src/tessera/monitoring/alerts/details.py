@@ -20,7 +20,7 @@ from tessera.changes.reviews import questions as review_questions
 from tessera.core.canonical_json import json_text
 from tessera.core.error_causes import headline
 from tessera.core.limits import ALERT_CHARS_MAX, ALERT_TASKS_NAMED
-from tessera.core.purposes import meaning_of
+from tessera.core.purposes import IDLE, meaning_of
 from tessera.core.redaction import Redactor, excerpt, redact
 from tessera.monitoring.alerts.rows import AlertRow, TaskDied, UnalertedQuestion
 from tessera.monitoring.alerts.rules_file import KEY
@@ -47,6 +47,7 @@ class Question(msgspec.Struct, frozen=True, tag="question"):
     template: str = '"…"'  # an example of the answer's JSON shape
     review_of: str | None = None  # the user's task, if the question asks for a review
     title: str = ""  # of the task
+    is_silence: bool = False  # the question only reports a silent agent or command
 
     @property
     def queues(self) -> tuple[str, ...]:
@@ -142,6 +143,7 @@ def details_of(row: AlertRow) -> Details:
 def question_details(row: UnalertedQuestion, title: str = "", brief: str = "") -> Question:
     """Build the alert details for a question, given its task's stored title and input."""
     is_parked = row.park is not None
+    purpose, subject = meaning_of(row.purpose, row.subject)
     secrets = Redactor(by_context=True).with_input(brief).spans(row.text)
     text = excerpt(row.text, secrets, 0, ALERT_CHARS_MAX)
     return Question(
@@ -154,8 +156,9 @@ def question_details(row: UnalertedQuestion, title: str = "", brief: str = "") -
         is_parked=is_parked and row.wait_key is None,
         due=row.due if is_parked else None,
         template=Redactor().redact(template(row.answer_schema))[:ALERT_CHARS_MAX],
-        review_of=review_questions.task_of(*meaning_of(row.purpose, row.subject)),
+        review_of=review_questions.task_of(purpose, subject),
         title=titles.displayed(title, brief),
+        is_silence=purpose == "problem" and subject.get("kind") == IDLE,
     )
 
 

@@ -113,6 +113,8 @@ def title_of(details: Details) -> str:
     """Return an alert's one-line title."""
     if isinstance(details, Question):
         task = _quoted(details.title) or f"task {details.review_of or details.task_id}"
+        if details.is_silence:
+            return f"{details.queue}: {task} is silent"
         about = f"{task} needs review" if details.review_of else f"question about {task}"
         return f"{details.queue}: {about}"
     if isinstance(details, Stalled):
@@ -143,6 +145,8 @@ def text_of(details: Details, now: int) -> str:
 
 
 def _raw_text(details: Details, now: int) -> str:
+    if isinstance(details, Question) and details.is_silence:
+        return f"{details.text}\nInspect it with: tessera tasks show {details.task_id}"
     if isinstance(details, Question):
         waited = now - details.since
         asker = f"{details.worker} asks" if details.worker else "Question"
@@ -182,6 +186,8 @@ def link_of(details: Details, web_url: str | None) -> str | None:
     if isinstance(details, Question):
         if details.review_of:
             return f"{web_url}/work/reviews/{quote(details.question_id)}"
+        if details.is_silence:
+            return f"{web_url}/admin/tasks/{quote(details.task_id)}"
         if details.is_parked:
             return f"{web_url}/work/tasks/{quote(details.task_id)}"
         return f"{web_url}/work/questions/{quote(details.question_id)}"

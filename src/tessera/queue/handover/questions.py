@@ -15,7 +15,7 @@ from tessera.core.errors import InvalidState, NotFound
 from tessera.core.limits import INPUT_BYTES_MAX, QUESTIONS_WITH_LEASE_MAX, REASON_BYTES_MAX
 from tessera.core.models import NULL, raw
 from tessera.core.paging import page_of
-from tessera.core.purposes import INTERRUPTED_AT, WITHDRAWER
+from tessera.core.purposes import IDLE, INTERRUPTED_AT, WITHDRAWER
 from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, WAITING
 from tessera.core.text import text_sizes
@@ -104,7 +104,8 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
         closed_as = "withdrawn" if question.withdrawn_at else "answered"
         raise InvalidState(f"the question was already {closed_as} at {question.answered_at}")
     ends_own_hold = withdraws and INTERRUPTED_AT in question.subject  # the user has prompted the agent
-    may_answer(caller, None if ends_own_hold else row.key_id)
+    ends_own_report = withdraws and question.purpose == "problem" and question.subject.get("kind") == IDLE
+    may_answer(caller, None if ends_own_hold or ends_own_report else row.key_id)
     if question.awaited is False:
         cause = "its deadline has passed" if question.timed_out else "the task no longer waits for it"
         raise InvalidState(f"the question cannot be answered: {cause}")
