@@ -93,6 +93,7 @@ print(json.dumps({
         "TESSERA_KIND": "k",
         "TESSERA_WORKER": "w1",
         "TESSERA_ATTEMPT": "1",
+        "TESSERA_LABELS": "",
     }
     assert seen["mode"] == "0o600"
     assert seen["lease"]["dependencies"][0]["output"] == {"n": 1}
@@ -344,7 +345,7 @@ def test_lost_lease_kills_a_command_that_ignores_sigterm(cli, store, enqueue, pi
 def test_lease_file_matches_claim_json(cli, store, enqueue) -> None:
     """The lease file holds the same model as `tessera claim --json`."""
     task_id = enqueue()
-    cli(*WORK, "--once", "--", "sh", "-c", 'cat "$TESSERA_LEASE_FILE"')
+    cli(*WORK, "--once", "--no-context", "--", "sh", "-c", 'cat "$TESSERA_LEASE_FILE"')
     enqueue()
 
     assert (
