@@ -128,10 +128,12 @@ class Scenario:
             error="no",
         )
         self.submit(self.claim("removed", "buried"), error="permission denied")
+        store.cancel(store.requeue("buried"), "not needed")
         self.ids["generated"] = store.enqueue(queue="removed", kind="k", brief={})
         store.cancel(self.ids["generated"], "not needed")
         self.submit(self.lease("hollow", "emptied"), "hollow-key")
-        self.submit(self.lease("orphan", "work", depends_on=["gone"]), error="lost")  # the newest task stays
+        self.lease("orphan", "work", depends_on=["gone"])
+        store.cancel_tasks(["orphan"], "lost")  # the newest task stays
         for version in range(4):
             store.put_record("facts", "trimmed", {"n": version}, version or None)
             store.put_object("kits", "trimmed", b"draft %d" % version, expected_version=version or None)

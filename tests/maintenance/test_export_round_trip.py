@@ -98,7 +98,6 @@ def test_the_scenario_uses_every_column(original: Original) -> None:
         "tasks.requirement",
         "counts.leased",  # omitted on purpose
         "queues.backoff_base_seconds",
-        "counts.cancelled",
         "group_members.wake_set",  # an import wakes the parent instead
         "task_waits.awaited",  # an import wakes the task instead
     }
