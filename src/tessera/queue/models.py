@@ -793,6 +793,8 @@ class Lease(Answer, frozen=True):
     """The task's labels, if it has any, except those that start with `tessera:`."""
     layout: str | UnsetType = UNSET
     """The key order and time zones of a Python task's arguments, if `brief` does not show them."""
+    is_requeued: bool | UnsetType = UNSET
+    """True if the task replaces a failed one, whose recorded steps it may have."""
 
 
 class Leases(Answer, frozen=True):

@@ -112,6 +112,7 @@ def to_model(queue: QueueRow, task: TaskRow, contents: Contents) -> Lease:
         has_budget=task.budget is not None or task.labels is not None or UNSET,
         labels=_labels(task.labels) if task.labels else UNSET,
         layout=contents.brief.layout or UNSET,
+        is_requeued=task.requeued_from is not None or UNSET,
     )
 
 
