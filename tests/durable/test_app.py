@@ -159,7 +159,7 @@ def test_a_handle_follows_requeues(app: App, caplog: pytest.LogCaptureFixture) -
 
 
 def test_retries(app: App, world: World) -> None:
-    """Each task gets its own number of attempts, also after crashes, although they share a queue."""
+    """Each task gets its own number of attempts in a shared queue, even after another worker's claims."""
 
     def fail(error: str = "KeyError") -> None:
         raise ExceptionGroup("group", [ValueError("final")]) if error == "group" else KeyError("again")
@@ -185,16 +185,6 @@ def test_retries(app: App, world: World) -> None:
     work(app)
     with pytest.raises(TaskFailed, match="no retries are left"):
         crashing.result()
-
-
-def test_a_killed_workers_task_is_retried_within_30_seconds(store: tessera.Tessera, world: World) -> None:
-    App(store).task(lambda: None, name="any").enqueue()
-    store.claim("default", "killed")
-    world.pass_seconds(20)
-    store.reap()
-    world.pass_seconds(10)
-
-    assert store.claim("default", "next").attempts == 2
 
 
 IN_NINE_SECONDS = format_datetime(datetime.fromtimestamp(World().now_us / 1e6 + 9, UTC), usegmt=True)
@@ -349,19 +339,6 @@ def test_threads_and_forks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     app.close()
 
 
-def test_crashes_use_no_retries_in_an_existing_queue(store: tessera.Tessera, world: World) -> None:
-    store.define_queue("default", backoff_base_seconds=0)
-    app = App(store)
-    handle = app.task(lambda: 7, name="once", retries=0).enqueue()
-    app.setup()
-    for _ in range(3):
-        assert store.claim("default", "killed")
-        world.pass_seconds(180)
-    work(app)
-
-    assert handle.result() == 7
-
-
 def test_a_draining_worker_says_what_it_waits_for(tmp_path, caplog):
     caplog.set_level("INFO", "tessera.worker")
     with closing(tessera.App(tmp_path / "store.db")) as app, ThreadPoolExecutor() as threads:
@@ -377,3 +354,20 @@ def test_a_draining_worker_says_what_it_waits_for(tmp_path, caplog):
             until(lambda: "draining: 1 waiting for an answer" in caplog.text, "the message")
         finally:
             worker.stop()
+
+
+@pytest.mark.parametrize("count", [1, pytest.param(1_001, marks=pytest.mark.costly)])
+def test_a_draining_worker_names_a_misspelled_function(store, caplog, count):
+    app = App(store)
+    handle = app.task(lambda: 7, name="summarise").enqueue()
+    typo = store.enqueue(queue="default", kind="summarize", brief={})
+    store.enqueue(queue="default", kind="summarise", brief={}, depends_on=[typo])
+    if count > 1:
+        store.enqueue_batch([{"queue": "default", "kind": "summarize", "brief": {}}] * (count - 1))
+    app.work(drain=True)
+
+    assert handle.result(timeout=0) == 7
+    assert (
+        "no running worker has a function or handler named 'summarize' (did you mean 'summarise'?"
+        in caplog.text
+    )

@@ -1,228 +1,205 @@
-"""What happens to unfinished tasks when their code changes."""
+"""Which code may create, change and remove limits, budgets and schedules."""
 
-import asyncio
-from uuid import UUID, uuid4
+import runpy
+import shlex
+from concurrent.futures import ThreadPoolExecutor
+from threading import Barrier
 
 import pytest
-from pydantic import BaseModel, Field
+from click.testing import CliRunner
 
-from tessera.durable import idempotency_key
-from tessera.testing import run_task
+import tessera
+from tessera.cli.main import main
+from tessera.durable.deploying import ranking
+from tessera.durable.deploying.old_record import OLD_RECORD
+from tessera.monitoring.declarations import mismatches, read_ledger
+from tests.durable.projects import CORE, forget_modules, imported, stored, task
 
-
-@pytest.fixture(params=["sequential", "concurrent"])
-def publishing(request, pipeline):
-    """Returns a version of a task function that drafts, notifies, asks and publishes."""
-
-    def version(prompt, question="Publish?", key=None):
-        async def publish(context):
-            draft = await context.options(key=key).step("draft", pipeline.effect, prompt)
-            await context.step("notify", pipeline.effect, "notify")
-            return await context.approval(question) and draft
-
-        async def gathered(context):
-            return (await asyncio.gather(publish(context), context.sleep(0)))[0]
-
-        return publish if request.param == "sequential" else gathered
-
-    return version
+LIMITS = "app.limit('provider', at_once=8)\napp.budget('tenant', usd=50)\n"
+REPORTS = task("digest", every=60, at_once=2) + LIMITS
+EVERYTHING = {"q.digest": 60, "digest": 2, "provider": 8, "tenant": 50}
 
 
-def test_an_edited_prompt_fails_until_the_recorded_results_are_reused(pipeline, publishing):
-    pipeline.start(publishing("old"))
-    pipeline.deploy(publishing("new", "Publish it?"))
-    assert "--reuse-changed" in pipeline.answer("Publish?").last_error
-
-    pipeline.deploy(publishing("new", "Publish it?"), reuse_changed=True)
-    pipeline.store.requeue(pipeline.task.task_id)
-    pipeline.run()
-
-    assert (pipeline.result, pipeline.effects) == ("old1", ["old", "notify"])
+@pytest.fixture(autouse=True)
+def _unload():
+    yield
+    forget_modules()
 
 
-def test_an_approval_does_not_cover_a_draft_that_was_written_again(pipeline, publishing):
-    pipeline.start(publishing("old"))
-    pipeline.deploy(publishing("new"), rerun_changed=True)
+def test_only_the_declaring_module_removes(store):
+    imported(store, reports=REPORTS).setup()
+    imported(store, mails=task("send")).setup()
+    imported(store).setup()
+    assert stored(store) == EVERYTHING
 
-    assert pipeline.answer("Publish?").state == "waiting"
-    pipeline.answer("Publish?")
-    assert (pipeline.result, pipeline.effects) == ("new1", ["old", "notify", "new"])
+    imported(store, reports="").setup()
+    assert stored(store) == {}
 
 
-def test_a_rollback_does_not_move_an_approval_to_the_earlier_draft(pipeline, publishing):
-    pipeline.start(publishing("old"))
-    pipeline.deploy(publishing("new"), rerun_changed=True)
-    pipeline.answer("Publish?", False)
-    pipeline.deploy(publishing("old"), rerun_changed=True)
-    pipeline.answer("Publish?", True)
+def test_a_helper_declares_for_the_module_that_calls_it(store):
+    core = CORE + "\ndef minutely(function): return app.task(every=60)(function)"
+    imported(store, core=core, reports="@minutely\ndef digest(): ...").setup()
+    imported(store, core=core, mails=task("send")).setup()
+    assert stored(store) == {"q.digest": 60}
 
-    assert pipeline.result is False
+
+def test_another_app_in_the_same_module_removes_nothing(store):
+    core = CORE + "\nother = tessera.App(store, queue='q')\nother.limit('provider', at_once=8)\nother.setup()"
+    imported(store, core=core).setup()
+    assert stored(store) == {"provider": 8}
+
+
+def test_a_script_is_known_by_its_path(store, tmp_path):
+    def run(directory, source):
+        script = tmp_path / directory / "job.py"
+        script.parent.mkdir(exist_ok=True)
+        script.write_text(f"import tessera\n{CORE}\n{source}\napp.setup()")
+        runpy.run_path(str(script), {"store": store}, "__main__")
+
+    run("first", LIMITS)
+    run("second", "")
+    assert stored(store) == {"provider": 8, "tenant": 50}
+    run("first", "")
+    assert stored(store) == {}
+
+
+@pytest.mark.parametrize("old", ["", task("digest"), REPORTS.replace("=8", "=3").replace("=60", "=30")])
+def test_older_code_changes_nothing_until_a_rollback(tmp_path, old, caplog):
+    path = str(tmp_path / "store.db")
+    with tessera.open(path) as store:
+        imported(store, reports=old).setup()
+        before = stored(store)
+        imported(store, reports=REPORTS).setup()
+        imported(store, reports=old).setup()
+        assert stored(store) == EVERYTHING
+
+        command = shlex.split(caplog.messages[-1].partition("run: tessera ")[2])
+        assert CliRunner().invoke(main, [*command, "--store", path]).exit_code == 0
+        imported(store, reports=old).setup()
+        assert stored(store) == before
+        imported(store, reports=REPORTS).setup()
+        assert before.items() <= stored(store).items()
+
+        imported(store, reports=REPORTS).setup(rollback=True)
+        assert stored(store) == EVERYTHING
+        assert "no app has run" in CliRunner().invoke(main, ["rollback", "abc", "--store", path]).output
+
+
+def test_declarations_move_between_modules(store, caplog):
+    imported(store, reports=REPORTS).setup()
+    imported(store, reports="", limits=LIMITS, mails=task("digest", every=60, at_once=2)).setup()
+    assert (stored(store), caplog.messages) == (EVERYTHING, [])
+
+    imported(store, reports=REPORTS).setup()
+    imported(store, limits=task("other"), mails=task("digest")).setup()
+    assert stored(store) == {}
+
+
+def test_status_names_orphans_and_their_schedule_piles_up_nothing(store, world):
+    imported(store, reports=REPORTS).setup()
+    store.define_schedule("by-hand", task={"queue": "q", "kind": "manual", "brief": {}}, every_seconds=60)
+    assert [each.command for each in mismatches(store)] == ["tessera schedules remove q.digest"]
+
+    for _ in range(5):
+        world.pass_seconds(60)
+        store.announce_worker("mails", ["q"], 1, kinds=["send"])
+        store.reap()
+    assert sorted(each.kind for each in store.tasks("q").tasks) == ["digest", *["manual"] * 5]
+    assert {each.command for each in mismatches(store)} == {
+        "tessera schedules remove q.digest",
+        "tessera limits define q --kind digest",
+        "tessera limits unshare provider",
+        "tessera limits budget --remove tenant",
+    }
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize(("first_key", "prompt"), [("draft", "old"), (None, "old")])
-def test_a_key_identifies_a_step(pipeline, publishing, first_key, prompt):
-    pipeline.start(publishing("old", key=first_key))
-    pipeline.deploy(publishing(prompt, key="draft"))
-    pipeline.answer("Publish?")
+def test_the_commands_in_status_remove_the_orphans(tmp_path):
+    path = str(tmp_path / "store.db")
 
-    assert pipeline.result == "old1"
+    def run(*arguments):
+        result = CliRunner().invoke(main, [*arguments, "--store", path])
+        assert result.exit_code == 0, result.output
+        return result.stdout
 
+    with tessera.open(path) as store:
+        imported(store, reports=REPORTS).setup()
+        imported(store, mails=task("send")).work(drain=True)
+        assert "no running worker declares the budget on tenant" in run("status")
+        for mismatch in mismatches(store):
+            run(*shlex.split(mismatch.command)[1:])
 
-def test_a_key_cannot_be_shared_by_different_calls(pipeline):
-    def flow(context):
-        return [context.options(key="same").step("ask", pipeline.effect, name) for name in "aab"]
-
-    assert "Give each its own key" in pipeline.start(flow).last_error
-    assert pipeline.effects == ["a", "a"]
-
-
-def test_gathered_children_with_random_arguments_are_not_created_again(pipeline):
-    class Request(BaseModel):
-        id: UUID = Field(default_factory=uuid4)
-
-    @pipeline.child
-    def child(request: Request) -> None: ...
-
-    async def flow(context):
-        await asyncio.gather(context.call(child, Request()), context.call(child, Request()))
-
-    task = pipeline.start(flow)
-
-    assert (task.state, len(task.children)) == ("dead", 2)
-    assert "has changed" in task.last_error
+        assert stored(store) == {}
+        assert "declares" not in run("status")
 
 
-def test_a_changed_map_runs_only_the_new_items(pipeline):
-    items = ["a", "b"]
+def test_declarations_recorded_by_app_are_adopted(store):
+    """Releases up to 0.9 recorded them without a module, and raised a queue's attempts for `retries`."""
+    store.define_queue("q", max_attempts=10)
+    store.define_limit("q", kind="digest", at_once=2)
+    store.define_shared_limit("provider", at_once=1)  # by hand
+    store.define_budget("tenant", usd=50)
+    old = {
+        ("limit", "digest", "q"): {"at_once": 2, "per_minute": None},
+        ("shared limit", "provider", ""): {"at_once": 8, "per_minute": None},
+        ("budget", "tenant", ""): {"usd": 50, "tokens": None, "per": "month"},
+        ("retries", "q", "q"): {"usual": 3, "needed": 10},
+    }
+    owner = "shop_core (queue q)"
+    record = [dict(target=key, owner=owner, settings=value, is_applied=True) for key, value in old.items()]
+    store.put_record(*OLD_RECORD, record)
 
-    @pipeline.child
-    def child(name: str) -> str:
-        return pipeline.effect(name)
+    imported(store, mails=task("send")).setup()
+    assert (stored(store), len(mismatches(store))) == ({"digest": 2, "provider": 1, "tenant": 50}, 3)
+    assert store.queues()[0].max_attempts == 3
 
-    def flow(context):
-        results = context.map(child, items)
-        context.sleep(1)
-        return results
-
-    pipeline.start(flow, rerun_changed=True)
-    items[:] = "cb"
-    pipeline.run(1)
-
-    assert pipeline.result == ["c1", "b1"]
-
-
-@pytest.mark.costly
-@pytest.mark.parametrize("is_requeued", [False, True])
-def test_a_patch_applies_only_where_the_old_code_has_not_run(pipeline, is_requeued):
-    async def before(context):
-        await context.step("draft", pipeline.effect, "draft")
-        await context.approval("Publish?")
-
-    async def after(context):
-        if context.patched("research"):
-            await context.step("research", pipeline.effect, "research")
-        await before(context)
-        if context.patched("announce"):
-            await context.step("announce", pipeline.effect, "announce")
-        await context.sleep(1)
-
-    task = pipeline.start(before)
-    pipeline.deploy(after)
-    if is_requeued:
-        pipeline.handle.cancel()
-        pipeline.store.requeue_tasks([task.task_id])
-        pipeline.run()
-    pipeline.answer("Publish?")
-    assert (pipeline.run(1).state, pipeline.effects) == ("done", ["draft", "announce"])
-
-    pipeline.start(after)
-    pipeline.answer("Publish?")
-    assert (pipeline.run(1).state, pipeline.effects[2:]) == ("done", ["research", "draft", "announce"])
+    imported(store, reports=task("digest") + LIMITS).setup()
+    assert stored(store) == {"provider": 1, "tenant": 50}
+    imported(store, reports=task("digest")).setup()
+    assert stored(store) == {"provider": 1}
 
 
-@pytest.mark.parametrize(("names", "state"), [("ac", "done"), ("cba", "done"), ("axbc", "dead")])
-def test_steps_may_be_removed_or_reordered_but_not_inserted(pipeline, names, state):
-    def version(names):
-        async def flow(context):
-            for name in names:
-                assert await context.step(name, pipeline.effect, name) == f"{name}1"
-            await context.approval("Go?")
-            await context.step("last", str)
+def test_a_worker_that_cannot_learn_its_age_changes_nothing(store, caplog):
+    imported(store, reports=REPORTS).setup()
+    admin = store.as_key(store.issue_key(queues=["*"], scopes=["admin"]).key)
+    imported(admin, reports=REPORTS.replace("=8", "=3")).worker()
+    assert stored(store) == EVERYTHING
+    assert "--resource provider --at-once 3" in caplog.text
 
-        return flow
-
-    pipeline.start(version("abc"))
-    pipeline.deploy(version(names))
-
-    assert (pipeline.answer("Go?").state, pipeline.effects) == (state, list("abc"))
+    imported(admin, reports=REPORTS.replace("=8", "=3")).setup()
+    assert stored(store)["provider"] == 3
 
 
-def test_a_task_continues_as_new_across_a_requeue(pipeline):
-    keys, starts = set(), []
+def test_the_record_is_bounded(store, monkeypatch):
+    for name in ("MODULES_PER_STORE_MAX", "VERSIONS_PER_MODULE_MAX", "PROGRAMS_MAX"):
+        monkeypatch.setattr(ranking, name, 2)
+    imported(store, mails=task("send")).setup()
+    for number in range(1, 6):
+        imported(store, limits=f"app.limit('provider', at_once={number})").setup()
 
-    def reply(text):
-        keys.add(idempotency_key())
-        return pipeline.effect(text)
-
-    async def chat(context, replies: list[str]) -> list[str]:
-        starts.append(len(replies))
-        context.cost(1)
-        replies.append(await context.step("reply", reply, await context.approval("Message?", str)))
-        if len(replies) < 3:
-            context.continue_as_new(replies)
-        return replies
-
-    pipeline.failures["b"] = 1
-    pipeline.start(chat, [], retries=0)
-    for text in "aab":
-        pipeline.answer("Message?", text)
-    assert starts == [0, 0, 1, 1, 2, 2]
-    pipeline.store.requeue(pipeline.task.task_id)
-    pipeline.run()
-
-    assert (pipeline.result, len(keys), pipeline.store.costs().total_usd) == (["a1", "a2", "b2"], 3, 3)
-    assert run_task(pipeline.deploy(chat), [], approvals=list("xyz")).result == ["x1", "y1", "z1"]
+    ledger, _ = read_ledger(store)
+    assert (len(ledger.modules), len(ledger.programs), len(ledger.entries[0].values)) == (2, 2, 2)
+    assert stored(store) == {"provider": 5}
 
 
-def test_an_interrupted_step_does_not_pass_its_idempotency_key_to_another_item(pipeline):
-    orders, keys = ["a", "b"], []
+def test_workers_that_start_together_on_postgres(dsn):
+    sources = [REPORTS.replace("=8", "=3"), REPORTS, REPORTS, ""]
+    barrier = Barrier(len(sources))
 
-    async def charge(order):
-        keys.append(idempotency_key())
-        return pipeline.effect(order) if pipeline.effects else await pipeline.hang(order)
+    def start(app):
+        barrier.wait()
+        app.setup()
+        app.close()
 
-    async def flow(context):
-        for order in orders:
-            await context.step("charge", lambda order=order: charge(order))
+    with tessera.open(dsn) as store, ThreadPoolExecutor(len(sources)) as threads:
+        imported(store, reports=sources[0]).setup()
+        apps = [
+            imported(dsn, reports=source) if source else imported(dsn, mails=task("send", every=5))
+            for source in sources
+        ]
+        forget_modules()
+        for app in apps:
+            app._variable = lambda: "app"  # their modules cannot all be loaded
+        list(threads.map(start, apps))
 
-    pipeline.enqueue(flow)
-    pipeline.stop_worker_at("a")
-    orders.reverse()
-    assert "`order` differs" in pipeline.run().last_error
-    orders.reverse()
-    pipeline.store.requeue(pipeline.task.task_id)
-
-    assert (pipeline.run().state, pipeline.effects) == ("done", list("aab"))
-    assert keys[0] == keys[1] != keys[2]
-
-
-def test_a_timeout_is_replayed_after_an_earlier_step_was_removed(pipeline):
-    names = ["a", "b"]
-
-    async def flow(context):
-        for name in names:
-            await context.step(name, pipeline.effect, name)
-        answer = asyncio.create_task(context.approval("Go?"))
-        done, _ = await asyncio.wait([answer], timeout=60)
-        await answer
-        await context.sleep(1)
-        return "in time" if done else "late"
-
-    pipeline.start(flow)
-    pipeline.run(60)
-    pipeline.answer("Go?")
-    names.remove("a")
-    pipeline.run(1)
-
-    assert pipeline.result == "late"
+        assert stored(store) == {**EVERYTHING, "q.send": 5}

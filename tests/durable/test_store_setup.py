@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
-from msgspec import structs
 
 import tessera
 from tessera import App
@@ -69,7 +68,7 @@ def test_what_others_set_is_kept(store: tessera.Tessera, caplog: pytest.LogCaptu
     before = store.define_queue("q", heartbeat_seconds=90, max_attempts=7)
     store.define_limit("q", kind="tick", at_once=9)
     declare(store, shared=4, retries=1).setup()
-    assert store.queues() == [structs.replace(before, max_crashes=4)]
+    assert store.queues() == [before]
 
     other = App(store, queue="other", lease_seconds=50)
     other.task(lambda: None, name="tock", every=5, uses=other.limit("provider", at_once=4))
@@ -103,7 +102,7 @@ def test_a_limit_changed_by_hand_lasts_until_its_declaration_changes(
 def test_an_interrupted_setup_is_not_a_change_by_hand(store: tessera.Tessera) -> None:
     declare(store, shared=8).setup()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("tessera.durable.deploying.store_setup.define_target", lambda *_: 1 / 0)
+        patch.setattr("tessera.durable.deploying.targets.define", lambda *_: 1 / 0)
         with pytest.raises(ZeroDivisionError):
             declare(store, shared=2).setup()
     declare(store, shared=2).setup()
@@ -145,14 +144,14 @@ def test_children_that_name_their_tenant_take_turns(store: tessera.Tessera) -> N
 
 
 def test_one_tasks_retries_do_not_spread(store: tessera.Tessera) -> None:
-    """The other tasks keep the operator's number, to which the queue returns."""
+    """The other tasks and the queue keep the operator's number."""
     store.define_queue("q", max_attempts=4, backoff_base_seconds=0)
-    for options, max_attempts in (({"retries": 9}, 10), ({"retries": 5}, 6), ({}, 4)):
+    for options in ({"retries": 9}, {"retries": 0}, {}):
         app = declare(store, **options)
         app.task(lambda: 1 / 0, name="other").enqueue()
 
         assert len(list(iter(app.worker().run_once, None))) == 4
-        assert store.queues()[0].max_attempts == max_attempts
+        assert store.queues()[0].max_attempts == 4
 
 
 @pytest.mark.costly

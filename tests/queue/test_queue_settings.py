@@ -33,7 +33,9 @@ def other_value(field: Field) -> object:
 
 def test_every_setting_is_declared_completely():
     assert queue_settings.defaults().keys() == SETTINGS.keys(), "annotate the field with `Initial`"
-    assert set(QueueConfig.__struct_fields__) == {"name", *SETTINGS}, "add the field to `QueueConfig`"
+    assert set(QueueConfig.__struct_fields__) == {"name", "pinned", *SETTINGS}, (
+        "add the field to `QueueConfig`"
+    )
 
 
 @pytest.mark.costly

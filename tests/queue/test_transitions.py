@@ -272,10 +272,10 @@ def test_dismissed() -> None:
     assert transitions.dismissed(after, None).cancel_reason is None
 
 
-def test_unreadable() -> None:
+def test_unrunnable() -> None:
     """A task with a corrupt brief is dead-lettered with no failure counted."""
     before = a_task(failures=1)
-    assert changed(before, transitions.unreadable(before, NOW, "damaged")) == {
+    assert changed(before, transitions.unrunnable(before, NOW, "damaged")) == {
         **TOUCHED,
         "state": DEAD,
         "last_error": "damaged",

@@ -64,6 +64,7 @@ def a_task(**changes: Any) -> TaskRow:
         cancel_at=None,
         uses=None,
         lapse=None,
+        app_attempts=None,
         budget=None,
         labels=None,
         kind="k",

@@ -630,6 +630,7 @@ class Tessera(
         handover: bool = False,
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
+        max_attempts: Mapping[str, int] | None = None,
     ) -> models.Lease | None:
         """Lease the next ready task: highest priority first, then oldest.
 
@@ -649,7 +650,8 @@ class Tessera(
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A team's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
+            max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
 
         Returns:
             The lease, or None if no task became ready within `wait_seconds`.
@@ -672,6 +674,7 @@ class Tessera(
             handover=handover,
             addresses=addresses,
             runner=runner,
+            max_attempts=max_attempts,
         )
         return response if isinstance(response, models.Lease) else None
 
@@ -687,6 +690,7 @@ class Tessera(
         handover: bool = False,
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
+        max_attempts: Mapping[str, int] | None = None,
     ) -> models.Lease | models.Empty:
         """Lease the next ready task or, if there is none, return when to try again.
 
@@ -703,7 +707,8 @@ class Tessera(
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A team's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
+            max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
 
         Returns:
             The lease, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -719,7 +724,9 @@ class Tessera(
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
             **_queue_field(queue),
-            **_only_set(handover=handover, addresses=_listed(addresses), runner=runner),
+            **_only_set(
+                handover=handover, addresses=_listed(addresses), runner=runner, max_attempts=max_attempts
+            ),
         )
 
     def claim_batch(
@@ -735,6 +742,7 @@ class Tessera(
         handover: bool = False,
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
+        max_attempts: Mapping[str, int] | None = None,
     ) -> list[models.Lease]:
         """Lease several ready tasks in one request.
 
@@ -752,7 +760,8 @@ class Tessera(
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A team's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
+            max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
 
         Returns:
             The leases. The list is empty if no task became ready within `wait_seconds`.
@@ -771,6 +780,7 @@ class Tessera(
             handover=handover,
             addresses=addresses,
             runner=runner,
+            max_attempts=max_attempts,
         )
         return response.leases if isinstance(response, models.Leases) else []
 
@@ -787,6 +797,7 @@ class Tessera(
         handover: bool = False,
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
+        max_attempts: Mapping[str, int] | None = None,
     ) -> models.Leases | models.Empty:
         """Lease several ready tasks. If none is ready, return the time to wait before trying again.
 
@@ -804,7 +815,8 @@ class Tessera(
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A team's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
+            max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
 
         Returns:
             `Leases`, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -821,7 +833,9 @@ class Tessera(
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
             **_queue_field(queue),
-            **_only_set(handover=handover, addresses=_listed(addresses), runner=runner),
+            **_only_set(
+                handover=handover, addresses=_listed(addresses), runner=runner, max_attempts=max_attempts
+            ),
         )
 
     def heartbeat(
@@ -937,6 +951,7 @@ class Tessera(
         *,
         addresses: Iterable[str] | None = None,
         kinds: Iterable[str] | None = None,
+        versions: Iterable[str] | None = None,
     ) -> models.Announced:
         """Report that a worker is running. `Worker` does this automatically.
 
@@ -948,6 +963,7 @@ class Tessera(
             slots: The number of tasks that it runs concurrently.
             addresses: The addresses that it uses in its claims.
             kinds: The kinds of task that it has handlers for. Default: all.
+            versions: For a Python app, the versions of the limits, budgets and schedules that it declares.
 
         Returns:
             The `interval_seconds` after which to call this again.
@@ -960,7 +976,7 @@ class Tessera(
             worker=worker,
             queues=queues,
             slots=slots,
-            **_only_set(addresses=_listed(addresses), kinds=_listed(kinds)),
+            **_only_set(addresses=_listed(addresses), kinds=_listed(kinds), versions=_listed(versions)),
         )
 
     def heartbeat_batch(self, heartbeats: Iterable[Mapping[str, Any]]) -> list[models.Lease | TesseraError]:
@@ -1049,6 +1065,7 @@ class Tessera(
         handover: bool = False,
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
+        max_attempts: Mapping[str, int] | None = None,
     ) -> ReceiptsAndLeases:
         """Submit up to 100 results and lease the next tasks, in one request and one commit.
 
@@ -1069,7 +1086,8 @@ class Tessera(
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A team's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
+            max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
 
         Returns:
             A receipt or a `TesseraError` for each submit, and the new leases. If there are no leases, call
@@ -1084,7 +1102,9 @@ class Tessera(
             effect_classes=_listed(effect_classes),
             idempotency_key=idempotency_key,
             **_queue_field(queue),
-            **_only_set(handover=handover, addresses=_listed(addresses), runner=runner),
+            **_only_set(
+                handover=handover, addresses=_listed(addresses), runner=runner, max_attempts=max_attempts
+            ),
         )
         results = _with_errors(response.results)
         return ReceiptsAndLeases(results, response.leases, response.retry_after_seconds)

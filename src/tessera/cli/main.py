@@ -64,6 +64,7 @@ EVERYDAY: Final[Headings] = {
         "steps": ("tasks.steps", "Show the inputs, outputs and costs of a task's steps."),
         "stream": ("tasks.steps", "Print what a task's steps emit, as it arrives."),
         "replay": ("workers.replay", "Check unfinished tasks against new code."),
+        "rollback": ("queues.rollback", "Let older code set its limits and schedules again."),
     },
     "Share data between tasks": {
         "records": ("data.records", "Store versioned JSON documents by key."),

@@ -525,6 +525,7 @@ class AsyncVerbs:
         handover: bool = False,
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
+        max_attempts: Mapping[str, int] | None = None,
     ) -> models.Lease | None:
         """Lease the next ready task: highest priority first, then oldest.
 
@@ -544,7 +545,8 @@ class AsyncVerbs:
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A team's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
+            max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
 
         Returns:
             The lease, or None if no task became ready within `wait_seconds`.
@@ -567,6 +569,7 @@ class AsyncVerbs:
             handover=handover,
             addresses=addresses,
             runner=runner,
+            max_attempts=max_attempts,
         )
         return response if isinstance(response, models.Lease) else None
 
@@ -582,6 +585,7 @@ class AsyncVerbs:
         handover: bool = False,
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
+        max_attempts: Mapping[str, int] | None = None,
     ) -> models.Lease | models.Empty:
         """Lease the next ready task or, if there is none, return when to try again.
 
@@ -598,7 +602,8 @@ class AsyncVerbs:
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A team's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
+            max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
 
         Returns:
             The lease, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -614,7 +619,9 @@ class AsyncVerbs:
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
             **_queue_field(queue),
-            **_only_set(handover=handover, addresses=_listed(addresses), runner=runner),
+            **_only_set(
+                handover=handover, addresses=_listed(addresses), runner=runner, max_attempts=max_attempts
+            ),
         )
 
     async def claim_batch(
@@ -630,6 +637,7 @@ class AsyncVerbs:
         handover: bool = False,
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
+        max_attempts: Mapping[str, int] | None = None,
     ) -> list[models.Lease]:
         """Lease several ready tasks in one request.
 
@@ -647,7 +655,8 @@ class AsyncVerbs:
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A team's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
+            max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
 
         Returns:
             The leases. The list is empty if no task became ready within `wait_seconds`.
@@ -666,6 +675,7 @@ class AsyncVerbs:
             handover=handover,
             addresses=addresses,
             runner=runner,
+            max_attempts=max_attempts,
         )
         return response.leases if isinstance(response, models.Leases) else []
 
@@ -682,6 +692,7 @@ class AsyncVerbs:
         handover: bool = False,
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
+        max_attempts: Mapping[str, int] | None = None,
     ) -> models.Leases | models.Empty:
         """Lease several ready tasks. If none is ready, return the time to wait before trying again.
 
@@ -699,7 +710,8 @@ class AsyncVerbs:
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A team's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
+            max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
 
         Returns:
             `Leases`, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -716,7 +728,9 @@ class AsyncVerbs:
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
             **_queue_field(queue),
-            **_only_set(handover=handover, addresses=_listed(addresses), runner=runner),
+            **_only_set(
+                handover=handover, addresses=_listed(addresses), runner=runner, max_attempts=max_attempts
+            ),
         )
 
     async def heartbeat(
@@ -834,6 +848,7 @@ class AsyncVerbs:
         *,
         addresses: Iterable[str] | None = None,
         kinds: Iterable[str] | None = None,
+        versions: Iterable[str] | None = None,
     ) -> models.Announced:
         """Report that a worker is running. `Worker` does this automatically.
 
@@ -845,6 +860,7 @@ class AsyncVerbs:
             slots: The number of tasks that it runs concurrently.
             addresses: The addresses that it uses in its claims.
             kinds: The kinds of task that it has handlers for. Default: all.
+            versions: For a Python app, the versions of the limits, budgets and schedules that it declares.
 
         Returns:
             The `interval_seconds` after which to call this again.
@@ -857,7 +873,7 @@ class AsyncVerbs:
             worker=worker,
             queues=queues,
             slots=slots,
-            **_only_set(addresses=_listed(addresses), kinds=_listed(kinds)),
+            **_only_set(addresses=_listed(addresses), kinds=_listed(kinds), versions=_listed(versions)),
         )
 
     async def heartbeat_batch(
@@ -948,6 +964,7 @@ class AsyncVerbs:
         handover: bool = False,
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
+        max_attempts: Mapping[str, int] | None = None,
     ) -> ReceiptsAndLeases:
         """Submit up to 100 results and lease the next tasks, in one request and one commit.
 
@@ -968,7 +985,8 @@ class AsyncVerbs:
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A team's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
+            max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
 
         Returns:
             A receipt or a `TesseraError` for each submit, and the new leases. If there are no leases, call
@@ -983,7 +1001,9 @@ class AsyncVerbs:
             effect_classes=_listed(effect_classes),
             idempotency_key=idempotency_key,
             **_queue_field(queue),
-            **_only_set(handover=handover, addresses=_listed(addresses), runner=runner),
+            **_only_set(
+                handover=handover, addresses=_listed(addresses), runner=runner, max_attempts=max_attempts
+            ),
         )
         results = _with_errors(response.results)
         return ReceiptsAndLeases(results, response.leases, response.retry_after_seconds)

@@ -25,12 +25,12 @@ from tessera.durable.costs.rate_limits import ExceptionClasses, Limit, exception
 from tessera.durable.declaration import Declaration
 from tessera.durable.deploying.connection import Connection
 from tessera.durable.deploying.notices import NoticeLog
-from tessera.durable.deploying.store_setup import BUDGET, SettingName
 from tessera.durable.options import Duration, TaskOptions
 from tessera.durable.running.handler import TaskHandler
 from tessera.durable.running.self_check import check_python
 from tessera.durable.stored.credentials import task_packages
 from tessera.library import Tessera
+from tessera.queue.declared import BUDGET, Target
 from tessera.worker import Worker, monitoring, outages
 from tessera.worker.worker import APP_GRACE_SECONDS, EXIT_SECONDS, Shutdown
 
@@ -100,8 +100,9 @@ class App(BaseApp):
     ) -> None:
         """Configure an app. The store is opened on first use.
 
-        Missing queues are created. With the default settings of a new queue, a task is retried within 25 s if
-        its worker is killed. An attempt times out after an hour without a recorded step or progress report.
+        Missing queues are created. Unless you choose other settings for a queue, a task is retried within
+        30 s if its worker is killed, and an attempt times out after an hour without a recorded step or
+        progress report.
 
         Args:
             store: An open store, or a path or URL as accepted by `tessera.open`. Defaults to `TESSERA_STORE`,
@@ -164,7 +165,7 @@ class App(BaseApp):
         has no annotation, receives the task's context. Type checkers expect it to come first.
 
         Limits and schedules declared here are saved to the store when a worker starts. If you delete one from
-        the code, the next worker to start removes it from the store, unless someone has changed it by hand.
+        the code, a worker with the new version of that module removes it, once no running worker declares it.
 
         Args:
             function: The function.
@@ -172,8 +173,8 @@ class App(BaseApp):
                 name: The task's kind in the store. Default: the function's name in lowercase.
                 queue: The task's queue. Default: the app's.
                 retries: How often a failed or crashed attempt is retried, from 0 to 19. By default, the
-                    queue's `max_attempts` decides. A new queue allows two retries. The count starts again
-                    when an attempt finishes a new step before it fails.
+                    queue's `max_attempts` decides: two retries after errors, and three more after crashes.
+                    The count starts again when an attempt finishes a new step before it fails.
                 no_retry: Exception classes that fail the task without another attempt. A step with its own
                     `retries` uses them first, unless it has its own `no_retry`.
                 uses: Limits from `App.limit`, or names of resources, that the task uses.
@@ -276,6 +277,7 @@ class App(BaseApp):
                 f"{where} is already declared with other settings; call app.limit once per resource, and "
                 "share the object that it returns"
             )
+        self._note_limit(sys._getframe(1), limit)
         return limit
 
     def budget(
@@ -305,24 +307,29 @@ class App(BaseApp):
         Example:
             app.budget("tenant", usd=50, per="month")
         """
-        target = SettingName(BUDGET, label if value is None else f"{label}={value}")
+        target = Target(BUDGET, label if value is None else f"{label}={value}")
         settings = {"usd": usd, "tokens": tokens, "per": per}
         options.check_request(models.DefineBudget, str(target), label=label, value=value, **settings)
         if not (usd or tokens):
             raise ValueError(f"{target} has no amount; pass `usd` or `tokens`")
         if self._budgets.setdefault(target, settings) != settings:
             raise ValueError(f"{target} is already declared with other amounts; declare it once")
+        self._note_declared(sys._getframe(1), {target: settings})
 
-    def setup(self) -> None:
+    def setup(self, *, rollback: bool = False) -> None:
         """Create or update the app's queues, limits, budgets and schedules, as a starting worker does.
 
         Call this once with an admin key if the app's workers have ordinary keys.
+
+        Args:
+            rollback: Undo what newer code has declared, as `tessera rollback` does. Pass it once after a
+                rollback, and not at every start.
 
         Raises:
             NotFound: A queue, limit or schedule is missing, and the API key lacks permission to create it.
                 The message lists the `tessera` commands that an admin can run.
         """
-        self._store_setup().apply(self.queues, self.queues)
+        self._deploy(self.queues, is_worker=False, rollback=rollback)
         for task in self._declarations.values():
             with suppress(NameError):  # in an annotation, which a worker reports
                 self._signature(task).publish(is_worker=False)
@@ -361,20 +368,11 @@ class App(BaseApp):
         runtime = settings.setdefault("runtime", self._connection.runtime)
         worker = Worker(served, self.store, parallel=parallel, grace_seconds=grace_seconds, **settings)
         worker._shutdown = Shutdown(is_bounded=True)
-        setup = self._store_setup()
-        setup.apply(self.queues, served)
+        self._prepare(worker, served)
         for name, task in self._declarations.items():
             self._signature(task).publish(is_worker=True)
-            worker.handles(name)(
-                TaskHandler(
-                    task,
-                    self._limits.values(),
-                    setup.attempts(task),
-                    setup.max_attempts,
-                    runtime,
-                    self._signature(task),
-                ).handle
-            )
+            handler = TaskHandler(task, self._limits.values(), runtime, self._signature(task))
+            worker.handles(name)(handler.handle)
         return worker
 
     def work(
@@ -495,6 +493,8 @@ class App(BaseApp):
         task = Declaration(function, given, self._queue, namespace, records_inputs=self._records_inputs)
         uses = given.get("uses", ())
         for limit in uses if isinstance(uses, list | tuple) else [uses]:
+            if isinstance(limit, Limit) and limit.resource not in self._limits:  # another app has made it
+                self._note_limit(caller, limit)
             if isinstance(limit, Limit) and self._limits.setdefault(limit.resource, limit) != limit:
                 raise ValueError(
                     f"task {task.name}: the app already has another limit on {limit.resource} with "
@@ -509,6 +509,7 @@ class App(BaseApp):
             )
         self._check_locks(task)
         task_packages.add(caller.f_globals.get("__name__", "").partition(".")[0])
+        self._note_task(caller, task, earlier)
         self._declarations[task.name] = task
         self._tasks[task.name] = Task(self, task)
         return self._tasks[task.name]

@@ -11,9 +11,10 @@ import os
 import shlex
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from types import FrameType
 
 from tessera import models
 from tessera.api.typed_arguments import QueueSettings
@@ -24,14 +25,19 @@ from tessera.core.timestamps import instant_us
 from tessera.durable.costs.rate_limits import Limit
 from tessera.durable.declaration import Declaration
 from tessera.durable.deploying.connection import Connection
+from tessera.durable.deploying.deployment import Deployment
 from tessera.durable.deploying.notices import Notices
 from tessera.durable.deploying.signatures import Signature
-from tessera.durable.deploying.store_setup import SettingName, Settings, StoreSetup
+from tessera.durable.deploying.sources import Code, Source, declaring_source
+from tessera.durable.deploying.store_setup import StoreSetup
 from tessera.durable.stream_reader import Poller
 from tessera.durable.validation.hints import module_name
 from tessera.library import Tessera
+from tessera.monitoring.declarations import limit_settings
+from tessera.queue.declared import LIMIT, SCHEDULE, SHARED_LIMIT, Settings, Target
 from tessera.worker import Worker, claim_loop
 from tessera.worker.attempt import SHUTDOWN_SECONDS
+from tessera.worker.worker import run_app
 
 log = get_logger("tessera")
 
@@ -47,7 +53,8 @@ class BaseApp:
         self._streams = Poller(lambda: self._connection)
         self._declarations: dict[str, Declaration] = {}
         self._limits: dict[str, Limit] = {}
-        self._budgets: dict[SettingName, Settings] = {}
+        self._budgets: dict[Target, Settings] = {}
+        self._declared: dict[Source, dict[Target, Settings | None]] = {}
         self._background: list[BackgroundWorker] = []
         self._signatures: dict[Declaration, Signature] = {}
         self._serving: dict[int, claim_loop.Settings] = {}  # the workers of `serve`, by thread
@@ -102,15 +109,38 @@ class BaseApp:
         self._connection.close()
 
     def _store_setup(self, store: Tessera | None = None) -> StoreSetup:
-        owner = f"{module_name(self._module).rpartition('.')[2]} (queue {self._queue})"
-        return StoreSetup(
-            store or self.store,
-            owner,
-            self._settings,
-            self._declarations.values(),
-            self._limits.values(),
-            self._budgets,
-        )
+        return StoreSetup(store or self.store, self._settings)
+
+    def _note_declared(self, caller: FrameType, declared: dict[Target, Settings | None]) -> None:
+        """Remember which module has declared some limits, budgets or schedules."""
+        self._declared.setdefault(declaring_source(caller), {}).update(declared)
+
+    def _note_limit(self, caller: FrameType, limit: Limit) -> None:
+        self._note_declared(caller, {Target(SHARED_LIMIT, limit.resource): limit_settings(limit)})
+
+    def _note_task(self, caller: FrameType, task: Declaration, replaced: Declaration | None) -> None:
+        """Remember which module has declared a task function. In a notebook, it may replace another."""
+        for declared in self._declared.values():
+            for target in _targets_of(replaced) if replaced else ():
+                declared.pop(target, None)
+        self._note_declared(caller, _targets_of(task))
+
+    def _deploy(self, served: Collection[str], *, is_worker: bool, rollback: bool = False) -> Deployment:
+        """Create or update the app's queues, limits, budgets and schedules."""
+        name = f"{module_name(self._module).rpartition('.')[2]}:{self._variable()} (queue {self._queue})"
+        deployment = Deployment(self.store, Code(name, self._declared), served)
+        commands = self._store_setup().define_queues(self.queues, served)
+        deployment.apply(commands, is_worker=is_worker, rollback=rollback)
+        return deployment
+
+    def _prepare(self, worker: Worker, served: Collection[str]) -> None:
+        """Set up the store for a worker, and make the worker keep it that way."""
+        deployment = self._deploy(served, is_worker=True)
+        # With `max_crashes`, the user has asked for crashes to be counted apart from `max_attempts`.
+        usual = None if "max_crashes" in self._settings else self._settings.get("max_attempts")
+        attempts = {name: task.attempts or usual for name, task in self._declarations.items()}
+        max_attempts = {name: number for name, number in attempts.items() if number}
+        run_app(worker, claim_loop.AppSettings(max_attempts, deployment.versions, deployment.check))
 
     def _signature(self, task: Declaration) -> Signature:
         """Return the object that publishes the version of a task's parameters in the current store."""
@@ -146,14 +176,24 @@ class BaseApp:
             "No worker has taken task %s (%s) in %s. %s", task.task_id, task.kind, self.location, advice
         )
 
+    def _variable(self) -> str:
+        """Return the name that the app has in the module that creates it, or "" if it has none."""
+        module_globals = getattr(sys.modules.get(self._module), "__dict__", {})
+        return next((name for name, value in list(module_globals.items()) if value is self), "")
+
     def _address(self) -> str:
         """Return the app's `MODULE:NAME`, as `tessera work` takes it."""
         module_globals = getattr(sys.modules.get(self._module), "__dict__", {})
-        variable = next((name for name, value in module_globals.items() if value is self), "app")
+        variable = self._variable() or "app"
         file = module_globals.get("__file__")
         if file and not module_globals.get("__package__") and Path(file).resolve().parent != Path.cwd():
             return f"{os.path.relpath(file)}:{variable}"
         return f"{module_name(self._module) if file else 'MODULE'}:{variable}"
+
+
+def _targets_of(task: Declaration) -> dict[Target, Settings | None]:
+    limit = Target(LIMIT, task.name, task.queue)
+    return {limit: task.limit, Target(SCHEDULE, task.schedule_name, task.queue): task.schedule}
 
 
 class BackgroundWorker:

@@ -29,6 +29,7 @@ from tessera.core.progress import ProgressCallback
 from tessera.maintenance.entries import FORMAT, read_entry, references
 from tessera.maintenance.models import Imported
 from tessera.queue.models import DefineLimit, DefineQueue, DefineSharedLimit, QueueConfig
+from tessera.queue.state import queue_settings
 
 HEADER: Final = "tessera"
 # The order matters. Removed tasks follow tasks, so a task that retention removes during the export is still
@@ -45,7 +46,7 @@ _HASH: Final = re.compile(rb"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
 _SEEN_HASHES_MAX: Final = 100_000  # the set is then cleared, because exporting a blob twice is harmless
 IMPORTED_TOGETHER_MAX: Final = 500  # entries that an import writes per transaction
 Line = Mapping[str, Any]
-_NOT_SETTINGS: Final = ("type", "instructions", "limits")
+_NOT_SETTINGS: Final = ("type", "instructions", "limits", "pinned")
 # Each feed, bucket, object version and step blob needs its own reads, which are round trips on D1.
 _LOOKUPS_PER_BATCH_MAX: Final = 50
 
@@ -344,7 +345,7 @@ class _Import:
         limits = _objects(line, "limits")
         self._queues.add(name)
         if name not in self._existing:
-            self._existing[name] = self._store.define_queue(**settings)
+            self._existing[name] = self._store.define_queue(**_chosen(settings, line.get("pinned")))
         existing_queue = asdict(self._existing[name])
         if differences := [
             f"{key} {value}"
@@ -395,6 +396,13 @@ class _Import:
             self._store.put_blob(data, for_object=line.get("for_object") is True)
         except Forbidden as error:
             self._passed_over["all blobs"] = error.detail
+
+
+def _chosen(settings: Line, pinned: object) -> Line:
+    """Return a queue's exported settings, without the defaults that no person has chosen."""
+    defaults = queue_settings.defaults()
+    explicit = ["name", *pinned] if isinstance(pinned, list) else ["name"]
+    return {name: value for name, value in settings.items() if name in explicit or value != defaults[name]}
 
 
 def _objects(line: Line, field: str) -> list[Line]:

@@ -1,8 +1,9 @@
 """Find the problems in a store that need a person's attention, for `status`, `top` and the web UI.
 
 `read` collects them: open questions, dead (permanently failed) tasks, stalled or paused queues, unread
-results, unresponsive workers, and doubts, which warn that a resumed task might behave differently. A joined
-agent is an agent session that is woken for a queue's tasks. A task's sender is the agent that delegated it.
+results, unresponsive workers, declarations that no running code has, and doubts, which warn that a resumed
+task might behave differently. A joined agent is an agent session that is woken for a queue's tasks. A task's
+sender is the agent that delegated it.
 
 Alerts have their own rules, because users configure them.
 """
@@ -40,7 +41,7 @@ from tessera.core.task_addresses import (
 )
 from tessera.core.text.safe_text import shortened
 from tessera.core.timestamps import format_duration, instant_us, moment, rfc3339
-from tessera.monitoring import queue_advice
+from tessera.monitoring import declarations, queue_advice
 from tessera.monitoring.agent_reasons import AgentReasons, Reason
 from tessera.monitoring.triage.agent_list import AgentList
 
@@ -57,7 +58,7 @@ class Problem(Struct, frozen=True):
     """A problem that needs the user's attention, and the command to run for it, as JSON output has it."""
 
     # question, review, blocked, idle, dead, doubt, stalled, paused, worker, session, agent, mail, unread,
-    # killed or key
+    # killed, key or unused
     type: str
     summary: str
     command: str
@@ -143,6 +144,10 @@ def read(
         *islice(_stalled(store, queues, reasons, workers, now_us), limit),
         *islice(_unresponsive(workers, agents), limit),
         *_paused(store, queues, paused, agents.listed),
+        *(
+            advice("unused", summary, command, queue=queue)
+            for summary, command, queue in declarations.mismatches(store)[:limit]
+        ),
         *(_doubt(group, doubts.more) for group in doubts.groups[:limit]),
     ]
     return Report(problems, doubts, team)

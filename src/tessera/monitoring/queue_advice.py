@@ -27,7 +27,7 @@ def has_app(store: Tessera, queue: str) -> bool:
     """Return True if a Python app seems to have set up a queue, or has to continue one of its tasks."""
     with suppress(TesseraError):  # the caller may be allowed to read only one task
         config = next((listed for listed in store.queues() if listed.name == queue), None)
-        if config and config.max_crashes and config.heartbeat_seconds == APP_HEARTBEAT_SECONDS:
+        if config and config.heartbeat_seconds == APP_HEARTBEAT_SECONDS:
             return True
         return bool(store.backlog(queue, obstacles=True).python_tasks)
     return False

@@ -48,7 +48,8 @@ from tessera.queue.parking import blocked_tasks
 from tessera.queue.rows import QueueRow, ShownRow, TaskRow
 from tessera.queue.schedules.rows import SlotClock
 from tessera.queue.schedules.slot_clock import is_due, wall_clock
-from tessera.queue.state import briefs, tasks, transitions
+from tessera.queue.state import briefs, lease_terms, tasks, transitions
+from tessera.queue.state.lapses import read_lapse
 from tessera.storage.port import Overdue, Transaction
 
 Sources = tuple[list[QueueRow], Filters]  # the queues that a claim draws from, and the tasks it accepts
@@ -235,6 +236,7 @@ def _decide(
             return existing
     chosen = _choose(runtime, caller, request, queues, filters, group.candidates)
     _require_needed_work(tx, (task for task, _ in chosen), request.runner)
+    _require_attempts(chosen, request)
     budgets.require_unspent(tx, (task for task, _ in chosen))
     intact_briefs = group.candidates.intact_briefs
     assigned = [
@@ -292,12 +294,39 @@ def _assign(
         raise Overdue(partial(overdue.dead_letter_unreadable, task.serial))
     if task.cancel_at is not None and task.cancel_at <= tx.now:  # another node is still expiring this queue
         raise Overdue(partial(overdue.process_task, task.serial))
-    after = transitions.leased(task, queue, tx.now, request.worker, caller.key_id, request.idempotency_key)
+    claimed = _as_claimed(task, request)
+    after = transitions.leased(claimed, queue, tx.now, request.worker, caller.key_id, request.idempotency_key)
     contents = leases.contents(tx, task, brief)
     if not request.handover:
         return Assignment(queue, task, after, contents)
     contents, shown = _with_handover(tx, queue, after, contents)
     return Assignment(queue, task, after, contents, shown)
+
+
+def _as_claimed(task: TaskRow, request: Claim) -> TaskRow:
+    """Return `task` with the attempts that an app's claim gives it, or with none for any other claim."""
+    app_attempts = (request.max_attempts or {}).get(task.kind, 0) if request.runner == "app" else None
+    return task if task.app_attempts == app_attempts else structs.replace(task, app_attempts=app_attempts)
+
+
+def _require_attempts(chosen: list[tuple[TaskRow, QueueRow]], request: Claim) -> None:
+    """Raise `Overdue` if a chosen task has used up the attempts that its app allows."""
+    steps = []
+    for task, queue in chosen:
+        claimed = _as_claimed(task, request) if request.runner == "app" else task
+        if lease_terms.is_exhausted(queue, claimed) and not _may_still_run(task, request):
+            steps.append(partial(overdue.dead_letter_exhausted, task))
+    if steps:
+        raise Overdue(*steps)
+
+
+def _may_still_run(task: TaskRow, request: Claim) -> bool:
+    """Return True if an app's worker claims the task that it has just lost. It continues or releases it."""
+    lapse = read_lapse(task.lapse)
+    return request.runner == "app" and (lapse.worker, lapse.fencing_token) == (
+        request.worker,
+        task.fencing_token,
+    )
 
 
 def _with_handover(

@@ -38,7 +38,7 @@ def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     number = tx.one("next_queue").value if queue is None else queue.queue
     before = queue_settings.defaults() if queue is None else queue_settings.read(tx, [queue])[0]
     changes = {name: value for name, value in asdict(request).items() if value is not UNSET}
-    after = {**before, **changes}
+    after = {**before, **changes, "pinned": queue_settings.pinned_after(before, changes)}
     places_to_notify = (
         shared_usage.lines_affected_by_pause(tx, [number])
         if queue and after["paused"] and not queue.paused
@@ -82,7 +82,7 @@ def to_models(tx: Transaction, queues: Sequence[QueueRow]) -> list[QueueConfig]:
 
 def _config(settings: queue_settings.Settings) -> QueueConfig:
     """Build a response. It omits optional settings that have their default value."""
-    defaults = queue_settings.defaults()
+    defaults = {**queue_settings.defaults(), "pinned": []}
     omitted = {name: UNSET for name in _optional_settings() if settings[name] == defaults[name]}
     return QueueConfig(**{**settings, **omitted})
 

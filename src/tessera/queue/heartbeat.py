@@ -35,7 +35,8 @@ from tessera.queue.claiming.candidates import LimitCapacity
 from tessera.queue.lifecycle import handover, leases, overdue
 from tessera.queue.models import Extended, Heartbeat, HeartbeatBatch, Lease, Reclaim
 from tessera.queue.rows import ProgressRow, QueueRow, TaskRow
-from tessera.queue.state import briefs, event_log, removed_tasks, stored_jobs, tasks, transitions
+from tessera.queue.state import briefs, event_log, lease_terms, removed_tasks, stored_jobs, tasks, transitions
+from tessera.queue.state.lapses import read_lapse, with_lapse
 from tessera.storage.port import Overdue, OverdueStep, Transaction
 
 _TWICE = "task_id: an earlier heartbeat in this batch extends the same lease; send one per task"
@@ -117,7 +118,7 @@ def reclaim(tx: Transaction, runtime: Runtime, caller: Caller, request: Reclaim)
     """
     task = tasks.get_task(tx, caller, request.task_id, reject_removed=removed_tasks.reject_stale_lease)
     queue = tasks.queue_of(tx, task)
-    lapse = overdue.read_lapse(task.lapse)
+    lapse = read_lapse(task.lapse)
     require_task_access(caller, queue.name, task.kind)
     reject_workspace_queue(queue.workspace_id)
     reject_delegate(caller, "claim tasks")
@@ -151,9 +152,11 @@ def reclaim(tx: Transaction, runtime: Runtime, caller: Caller, request: Reclaim)
     if not may_start or (has_timed_out and not (request.after_deadline or request.after_pause)):
         raise StaleLease
     after = transitions.leased(replace(task, due=None), queue, tx.now, lapse.worker, caller.key_id, claim_key)
-    after = overdue.with_lapse(after, lapse, crashes=lapse.crashes - 1)
+    was_failure = has_timed_out or not lease_terms.of(queue, task.app_attempts).max_crashes
+    uncounted = lapse.uncounted if was_failure else max(0, lapse.uncounted - 1)
+    after = with_lapse(after, lapse, crashes=lapse.crashes - 1, uncounted=uncounted)
     # The event log can only reset the count, so an expiry is excused only if it is the first failure.
-    is_excused = request.after_pause and after.failures == 1 and (has_timed_out or not queue.max_crashes)
+    is_excused = request.after_pause and after.failures == 1 and was_failure
     after = replace(after, failures=0) if is_excused else after
     contents = leases.heartbeat_contents(tx, task)
     runtime.crash_point("reclaim.read")

@@ -74,6 +74,8 @@ class QueueConfig(Answer, frozen=True):
     paused: bool
     max_crashes: int | UnsetType = UNSET
     turns_by: str | UnsetType = UNSET
+    pinned: list[str] | UnsetType = UNSET
+    """The settings that were explicitly set to their default value, so that an app does not replace it."""
 
 
 AfterResource = Annotated[str, Meta(max_length=200)]
@@ -167,6 +169,8 @@ class Backlog(Answer, frozen=True):
     """How many `ready` tasks are left to a Python app, because one of their kind has recorded steps."""
     unknown_kinds: dict[str, int] | UnsetType = UNSET
     """Counts by kind of the `ready` tasks that none of the running workers has a handler for, up to 1,000."""
+    only_unknown: bool | UnsetType = UNSET
+    """True if every `ready` task has one of the `unknown_kinds`."""
 
 
 class DefineLimit(Model, frozen=True):
@@ -559,6 +563,7 @@ class Tasks(Listing, frozen=True):
 QueueNames = Annotated[list[Name], Meta(min_length=1, max_length=QUEUES_PER_CLAIM_MAX)]
 Kinds = Annotated[list[Name], Meta(max_length=KINDS_PER_CLAIM_MAX)]
 EffectClasses = Annotated[list[EffectClass], Meta(max_length=len(names.EFFECT_CLASSES))]
+Attempts = Annotated[int, Meta(ge=1, le=20)]
 ClaimLimit = Annotated[int, Meta(ge=1, le=limits.CLAIMS_PER_BATCH_MAX)]
 
 
@@ -569,9 +574,12 @@ class _Claimant(Model, frozen=True, kw_only=True):
         UNSET
     )
     """The worker's names. It also gets tasks with such a `recipient`, but none with such a `sender`."""
-    runner: Literal["program", "swarm"] | UnsetType | None = UNSET
+    runner: Literal["program", "swarm", "app"] | UnsetType | None = UNSET
     """Set by a worker that runs a command or an agent. It gets no Python task that has recorded steps.
-    A "swarm" also gets a task whose needed work is done but has not landed, and waits for that itself."""
+    A "swarm" also gets a task whose needed work is done but has not landed, and waits for that itself.
+    A Python "app" instead gets an app's defaults for the queue settings that no person has chosen."""
+    max_attempts: Annotated[dict[Name, Attempts], Meta(max_length=KINDS_PER_CLAIM_MAX)] | UnsetType = UNSET
+    """For an "app": the attempts, including crashed ones, that these kinds get in place of the queue's."""
 
 
 class Claim(_Claimant, frozen=True):
@@ -795,6 +803,10 @@ class Lease(Answer, frozen=True):
     """The key order and time zones of a Python task's arguments, if `brief` does not show them."""
     is_requeued: bool | UnsetType = UNSET
     """True if the task replaces a failed one, whose recorded steps it may have."""
+    max_attempts: int | UnsetType = UNSET
+    """For an app's worker: the number of failed attempts after which the task fails permanently."""
+    crashes: int | UnsetType = UNSET
+    """If crashes use up the task's attempts: how many have done so, besides its `failures`."""
 
 
 class Leases(Answer, frozen=True):
@@ -843,6 +855,9 @@ class AnnounceWorker(Model, frozen=True):
     """The `addresses` that the worker uses in its claims."""
     kinds: list[Name] | UnsetType = UNSET
     """The kinds of task that the worker has handlers for. Default: all."""
+    versions: Annotated[list[Name], Meta(max_length=KINDS_PER_CLAIM_MAX)] | UnsetType = UNSET
+    """For a Python app: the versions of its modules' limits, budgets and schedules, which the store keeps
+    while the worker runs."""
 
 
 class Announced(Answer, frozen=True):

@@ -220,7 +220,8 @@ def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBackl
             python_tasks=tx.one("ready_python_tasks", queue=queue.queue).value if row.ready else 0,
         )
     if request.by_handler:
-        counts = replace(counts, unknown_kinds=_unknown_kinds(tx, queue) if row.ready else {})
+        unknown, only_unknown = _unknown_kinds(tx, queue) if row.ready else ({}, False)
+        counts = replace(counts, unknown_kinds=unknown, only_unknown=only_unknown or UNSET)
     if not request.outlook:
         return counts
     if queue.paused:
@@ -234,18 +235,22 @@ def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBackl
     return replace(counts, needs_person=sum(lane.blocked for lane in lanes), upcoming=upcoming)
 
 
-def _unknown_kinds(tx: Transaction, queue: QueueRow) -> dict[str, int]:
-    """Count the ready tasks that no running worker claims. The result is empty if none is running."""
+def _unknown_kinds(tx: Transaction, queue: QueueRow) -> tuple[dict[str, int], bool]:
+    """Count the ready tasks that no running worker claims, and report whether there are no others.
+
+    The counts are empty if no worker is running.
+    """
     after = tx.now - WORKER_GONE_SECONDS * SECOND_US
     announced = [row.value for row in tx.all("kinds_of_workers", queue=queue.queue, after=after)]
     if not (announced and all(announced)):
-        return {}
+        return {}, False
     known = {kind for kinds in announced for kind in json.decode(kinds)}
     unknown: dict[str, int] = {}
-    for row in tx.all("ready_by_kind", queue=queue.queue, limit=PARKED_COUNTED_MAX):
-        if row.tasks and row.kind not in known:
+    ready = [row for row in tx.all("ready_by_kind", queue=queue.queue, limit=PARKED_COUNTED_MAX) if row.tasks]
+    for row in ready:
+        if row.kind not in known:
             unknown[row.kind] = unknown.get(row.kind, 0) + row.tasks
-    return unknown
+    return unknown, all(row.kind in unknown for row in ready)
 
 
 def health(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Health:

@@ -30,6 +30,7 @@ class QueueRow(Row, frozen=True):
     limited: int = 0  # which limit checks its claims make, or 0 for none; see `queue/limits/reservations.py`
     max_crashes: int = 0
     has_budgets: int = 0  # see `queue/limits/named_budgets.py`
+    pinned_settings: str | None = None  # see `queue/state/queue_settings.py`
 
     @property
     def is_removed(self) -> bool:
@@ -137,7 +138,8 @@ class TaskRow(PortableColumns, frozen=True):
     pending_deps: int
     requeued_from: int | None
     requirement: int | None  # the number of its `RequirementRow`, for a task in a workspace
-    lapse: str | None  # its last expired lease, in the format of `queue/lifecycle/overdue.py`
+    lapse: str | None  # its last expired lease, in the format of `queue/state/lapses.py`
+    app_attempts: int | None  # set if a Python app made its latest claim; see `queue/state/lease_terms.py`
     budget: str | None  # see `queue/limits/budgets.py`
     kind: str
     effect: int
@@ -165,9 +167,11 @@ class HeldSuspect(Row, frozen=True):
     """A leased task that has lost an earlier lease."""
 
     serial: int
+    task_id: str
     queue: int
     failures: int
     lapse: str
+    app_attempts: int | None
     claimed_at: int
 
 

@@ -85,10 +85,16 @@ select (select slots from workers where worker = :worker order by seen_at desc l
 -- name: suspects_of_worker
 -- row: HeldSuspect
 -- List the tasks that a worker holds and that have lost an earlier lease.
-select t.serial, t.queue, t.failures, t.lapse, h.claimed_at
+select t.serial, t.task_id, t.queue, t.failures, t.lapse, t.app_attempts, h.claimed_at
 from workers w cross join leases h on h.queue = w.queue and h.expires_at > :now and h.worker = w.worker
   cross join tasks t on t.serial = h.serial
 where w.worker = :worker and t.lapse is not null order by t.serial;
+
+-- name: step_of_attempt
+-- row: Scalar
+-- Find a step that succeeded in one attempt of a task.
+select number as value from steps
+where serial = :serial and attempt = :attempt and is_inherited = 0 and kind <> 'internal' and error is null limit 1;
 
 -- name: tasks_claimed_under
 -- row: TaskRow
@@ -233,14 +239,15 @@ on conflict (queue) do update set settings = excluded.settings;
 -- name: define_queue
 -- Create a queue or update its settings.
 insert into queues (queue, name, heartbeat_seconds, miss_limit, lease_seconds, max_attempts, backoff_base_seconds,
-                    backoff_cap_seconds, weight, paused, max_crashes)
+                    backoff_cap_seconds, weight, paused, max_crashes, pinned_settings)
 values (:queue, :name, :heartbeat_seconds, :miss_limit, :lease_seconds, :max_attempts, :backoff_base_seconds,
-        :backoff_cap_seconds, :weight, :paused, :max_crashes)
+        :backoff_cap_seconds, :weight, :paused, :max_crashes, :pinned_settings)
 on conflict (queue) do update set
   heartbeat_seconds = excluded.heartbeat_seconds, miss_limit = excluded.miss_limit,
   lease_seconds = excluded.lease_seconds, max_attempts = excluded.max_attempts,
   backoff_base_seconds = excluded.backoff_base_seconds, backoff_cap_seconds = excluded.backoff_cap_seconds,
-  weight = excluded.weight, paused = excluded.paused, max_crashes = excluded.max_crashes;
+  weight = excluded.weight, paused = excluded.paused, max_crashes = excluded.max_crashes,
+  pinned_settings = excluded.pinned_settings;
 
 -- name: start_counts
 -- Create the counters of a new queue.
@@ -582,7 +589,7 @@ update tasks set state = :state, due = :due, not_before = :not_before, fencing_t
   attempts = :attempts, failures = :failures, parks = :parks, children = :children,
   pending_children = :pending_children, pending_deps = :pending_deps, wait_reason = :wait_reason,
   park_reason = :park_reason, parked_by = :parked_by, last_error = :last_error, cancel_reason = :cancel_reason,
-  lapse = :lapse, updated_at = :updated_at, revision = :revision
+  lapse = :lapse, app_attempts = :app_attempts, updated_at = :updated_at, revision = :revision
 where serial = :serial and revision = :revision - 1;
 
 -- name: edit_task

@@ -5,7 +5,7 @@ update tasks set state = :state, due = :due, not_before = :not_before, fencing_t
   attempts = :attempts, failures = :failures, parks = :parks, children = :children,
   pending_children = :pending_children, pending_deps = :pending_deps, wait_reason = :wait_reason,
   park_reason = :park_reason, parked_by = :parked_by, last_error = :last_error, cancel_reason = :cancel_reason,
-  lapse = :lapse, updated_at = :updated_at, revision = :revision
+  lapse = :lapse, app_attempts = :app_attempts, updated_at = :updated_at, revision = :revision
 from given_rows j where tasks.serial = :serial and tasks.revision = :revision - 1;
 
 -- name: insert_task

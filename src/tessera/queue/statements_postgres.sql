@@ -9,13 +9,14 @@ with changed as (
     attempts = v.attempts, failures = v.failures, parks = v.parks, children = v.children,
     pending_children = v.pending_children, pending_deps = v.pending_deps, wait_reason = v.wait_reason,
     park_reason = v.park_reason, parked_by = v.parked_by, last_error = v.last_error, cancel_reason = v.cancel_reason,
-    lapse = v.lapse, updated_at = v.updated_at, revision = v.revision
+    lapse = v.lapse, app_attempts = v.app_attempts, updated_at = v.updated_at, revision = v.revision
   from unnest(:state::smallint[], :due::bigint[], :not_before::bigint[], :fencing_token::bigint[],
     :attempts::bigint[], :failures::bigint[], :parks::bigint[], :children::bigint[], :pending_children::bigint[],
     :pending_deps::bigint[], :wait_reason::smallint[], :park_reason::text[], :parked_by::text[], :last_error::text[],
-    :cancel_reason::text[], :lapse::text[], :updated_at::bigint[], :revision::bigint[], :serial::bigint[])
+    :cancel_reason::text[], :lapse::text[], :app_attempts::bigint[], :updated_at::bigint[],
+    :revision::bigint[], :serial::bigint[])
     v (state, due, not_before, fencing_token, attempts, failures, parks, children, pending_children, pending_deps,
-    wait_reason, park_reason, parked_by, last_error, cancel_reason, lapse, updated_at, revision, serial)
+    wait_reason, park_reason, parked_by, last_error, cancel_reason, lapse, app_attempts, updated_at, revision, serial)
   where t.serial = v.serial and t.revision = v.revision - 1
   returning 1)
 select 1 / (count(*) = cardinality(:serial::bigint[]))::int as all_of_them from changed;
@@ -169,14 +170,15 @@ select coalesce(json_object_agg(queue, settings::json), '{}')::text as value fro
 -- Create a queue or update its settings. Concurrent creations conflict on the name or on the number, and the later
 -- transaction is rerun.
 insert into queues (queue, name, heartbeat_seconds, miss_limit, lease_seconds, max_attempts, backoff_base_seconds,
-                    backoff_cap_seconds, weight, paused, max_crashes)
+                    backoff_cap_seconds, weight, paused, max_crashes, pinned_settings)
 values (:queue, :name, :heartbeat_seconds, :miss_limit, :lease_seconds, :max_attempts, :backoff_base_seconds,
-        :backoff_cap_seconds, :weight, :paused, :max_crashes)
+        :backoff_cap_seconds, :weight, :paused, :max_crashes, :pinned_settings)
 on conflict (name) do update set
   heartbeat_seconds = excluded.heartbeat_seconds, miss_limit = excluded.miss_limit,
   lease_seconds = excluded.lease_seconds, max_attempts = excluded.max_attempts,
   backoff_base_seconds = excluded.backoff_base_seconds, backoff_cap_seconds = excluded.backoff_cap_seconds,
-  weight = excluded.weight, paused = excluded.paused, max_crashes = excluded.max_crashes
+  weight = excluded.weight, paused = excluded.paused, max_crashes = excluded.max_crashes,
+  pinned_settings = excluded.pinned_settings
 where queues.queue = excluded.queue;
 
 -- name: start_counts

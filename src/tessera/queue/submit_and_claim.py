@@ -90,6 +90,7 @@ def claim_of(request: SubmitAndClaim) -> ClaimBatch:
         limit=request.limit,
         addresses=request.addresses,
         runner=request.runner,
+        max_attempts=request.max_attempts,
     )
 
 

@@ -1,4 +1,4 @@
--- Version 54 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
+-- Version 55 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
 -- Times are integer microseconds since the Unix epoch. States, effects, wait reasons and event types are
 -- indexes into the tuples in states.py and names.py. A task's `serial` is internal, unlike its `task_id`.
 
@@ -30,7 +30,9 @@ create table queues (
   -- The number of crashes in a row after which a task is dead. With 0, each crash counts as a failure instead.
   max_crashes integer not null default 0,
   -- 1 once the budget of a queue, task or family belongs to the queue. The steps of other queues skip the search.
-  has_budgets integer not null default 0
+  has_budgets integer not null default 0,
+  -- The settings that were explicitly set to their default value, separated by spaces.
+  pinned_settings text
 ) strict;
 
 -- Task counts per queue, updated in the same transaction as each state change.
@@ -91,7 +93,9 @@ create table tasks (
   lapse text,
   budget text,
   -- A task's labels, in the format of core/text/label_text.py.
-  labels text
+  labels text,
+  -- Null unless a Python app made the task's latest claim. Then the attempts that its function allows, or 0 for the queue's.
+  app_attempts integer
 ) strict;
 create index tasks_due on tasks (queue, due) where due is not null;
 create index tasks_of_parent on tasks (parent, state) where parent is not null;
@@ -1029,6 +1033,8 @@ create table workers (
   seen_at integer not null,
   -- The kinds of task that a worker claims, as a JSON array. Null if it claims all kinds, or has not announced them.
   announced_kinds text,
+  -- The versions of the declarations that an app's worker runs, as a JSON array (see queue/declared.py).
+  announced_versions text,
   primary key (worker, queue)
 ) strict, without rowid;
 create index workers_seen on workers (seen_at);

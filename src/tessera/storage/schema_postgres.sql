@@ -1,4 +1,4 @@
--- Version 54 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
+-- Version 55 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
 -- Tables and columns match `schema.sql`, which explains more of them, except where noted.
 -- There are no foreign keys: operations check references, and `tessera verify` audits them.
 
@@ -31,7 +31,9 @@ create table queues (
   -- The number of crashes in a row after which a task is dead. With 0, each crash counts as a failure instead.
   max_crashes bigint not null default 0,
   -- 1 once the budget of a queue, task or family belongs to the queue. The steps of other queues skip the search.
-  has_budgets bigint not null default 0
+  has_budgets bigint not null default 0,
+  -- The settings that were explicitly set to their default value, separated by spaces.
+  pinned_settings text collate "C"
 );
 
 -- A queue's counts are the sums of its slots. Each transaction updates a random slot, which avoids lock contention
@@ -98,7 +100,9 @@ create table tasks (
   lapse text,
   budget text collate "C",
   -- A task's labels, in the format of core/text/label_text.py.
-  labels text collate "C"
+  labels text collate "C",
+  -- Null unless a Python app made the task's latest claim. Then the attempts that its function allows, or 0 for the queue's.
+  app_attempts bigint
 ) with (fillfactor = 80, autovacuum_vacuum_scale_factor = 0.02, autovacuum_analyze_scale_factor = 0.05);
 create index tasks_due on tasks (queue, due) where due is not null;
 create index tasks_of_parent on tasks (parent, state) where parent is not null;
@@ -1090,6 +1094,8 @@ create table workers (
   seen_at bigint not null,
   -- The kinds of task that a worker claims, as a JSON array. Null if it claims all kinds, or has not announced them.
   announced_kinds text collate "C",
+  -- The versions of the declarations that an app's worker runs, as a JSON array (see queue/declared.py).
+  announced_versions text collate "C",
   primary key (worker, queue)
 );
 create index workers_seen on workers (seen_at);

@@ -158,8 +158,7 @@ async def run_task_async(
         queues = dict.fromkeys([*task.app.queues, store.task(task_id).queue])
         worker = task.app.worker(queues, listener=simulation, **WORKER_SETTINGS)
         agents.serve(worker)
-        for schedule in store.schedules():
-            store.remove_schedule(schedule.name)
+        _remove_schedules(store, worker)
         run = await simulation.run(worker, task_id, FOLLOW_UP_ROUNDS)
         return replace(
             run, result=task.handle(task_id)._result(), prompts=agents.prompts, landed=agents.landed
@@ -225,6 +224,14 @@ async def run_handler_async(
         return await simulation.run(
             worker, store.enqueue(queue=queues[0], kind=kind, brief=plain_json(brief))
         )
+
+
+def _remove_schedules(store: Tessera, worker: Worker) -> None:
+    """Remove a store's schedules, and keep an app's worker from restoring them."""
+    for schedule in store.schedules():
+        store.remove_schedule(schedule.name)
+    if worker._settings.app is not None:
+        worker._settings.app.versions.clear()
 
 
 def _run_to_end(name: str, test: Coroutine[Any, Any, TaskRun[R]]) -> TaskRun[R]:
@@ -377,8 +384,7 @@ class CapturedTasks:
         simulation = Simulation(self._store, self._world, approvals, functions)
         queues = dict.fromkeys([*self._app.queues, *(task.queue for task in enqueued)])
         worker = self._app.worker(queues, listener=simulation, **WORKER_SETTINGS)
-        for schedule in self._store.schedules():
-            self._store.remove_schedule(schedule.name)
+        _remove_schedules(self._store, worker)
         first, *others = (task.task_id for task in enqueued)
         run = await simulation.run(worker, first, FOLLOW_UP_ROUNDS, beside=others)
         declared = self._app.tasks

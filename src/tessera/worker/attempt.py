@@ -77,6 +77,7 @@ class Attempt:
         self._context_variables = contextvars.copy_context()  # includes the trace context
         self._heartbeat: asyncio.Task[None] | None = None  # the one that is under way
         self._handed_back = False
+        self._has_started = False
         self._is_abandoned = False  # the handler may still be running
         self._why_lost = ""
         self._timeout: asyncio.Task[Report] | None = None
@@ -179,6 +180,7 @@ class Attempt:
 
     def _start(self, handler: Handler, on_loop: bool) -> None:
         django_db.release()
+        self._has_started = True
         running = self._activity
         variables = contextvars.copy_context()  # with the trace context
         variables.run(activity.current.set, running)
@@ -314,6 +316,10 @@ class Attempt:
             await self._confirm_stop()
             why = self._why_lost or self._ending.why_lost() or "the lease ended while the handler was running"
             return self._report(reports.LOST, why)
+        if self._is_cut_off_for_good():  # its lease expires, as after a crash
+            return self._report(
+                reports.LOST, "the worker stopped before the task ended, and it has no retries"
+            )
         outcome = self._outcome()
         try:
             if self._state.rejected_output:
@@ -328,6 +334,12 @@ class Attempt:
             if isinstance(rejection, errors.StaleLease) and (cause := self._ending.why_lost()):
                 why = f"{rejection.code}: {cause}"
             return self._report(reports.LOST, why, result_lost=unanswered)
+
+    def _is_cut_off_for_good(self) -> bool:
+        """Return True if a shutdown has interrupted a task that must not run a second time."""
+        lease = self.held.lease
+        runs_once = lease.max_attempts == 1 and isinstance(lease.crashes, int)
+        return runs_once and self._has_started and self._ended.cancelled()
 
     async def _confirm_stop(self) -> None:
         if not (self._is_abandoned or self._activity.steps):

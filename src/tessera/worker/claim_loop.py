@@ -71,6 +71,14 @@ active_runs: set[WorkerRun] = set()
 observers: list[Callable[[Report], None]] = []
 
 
+class AppSettings(Struct, frozen=True):
+    """What the worker of a Python app tells the store."""
+
+    max_attempts: Mapping[str, int]  # of the task functions that have their own
+    versions: list[str]  # of the limits, budgets and schedules that must be kept while it runs
+    check: Callable[[], None]  # blocks while it compares those with the store
+
+
 class Settings(Struct, frozen=True):
     """A worker's settings: what to claim, how long to wait, and when to exit."""
 
@@ -88,7 +96,8 @@ class Settings(Struct, frozen=True):
     survives_pauses: bool = False  # leases are reclaimed after the machine has slept; see `watchdog.py`
     # For commands: seconds to wait before a claim. Their leases are also reclaimed after a pause.
     pause_seconds: Callable[[], float] | None = None
-    runner: str | None = None  # what it reports in its claims, if it runs programs
+    runner: str | None = None  # what it reports in its claims
+    app: AppSettings | None = None
     handover: bool = False  # each lease includes its task's instructions, notes, questions and checkpoint
     on_arrival: Callable[[], object] | None = None  # if set, a new task ends a pause despite `may_claim`
 
@@ -130,6 +139,7 @@ class WorkerRun:
             "effect_classes": settings.effect_classes,
             **({"addresses": settings.addresses} if settings.addresses else {}),
             **({"runner": settings.runner} if settings.runner else {}),
+            **({"max_attempts": settings.app.max_attempts} if settings.app else {}),
             **({"handover": True} if settings.handover else {}),
         }
         self._listener = listener
@@ -150,7 +160,10 @@ class WorkerRun:
         self._all_done = asyncio.Event()
         self._error: BaseException | None = None
         self._variables = contextvars.copy_context()  # no attempt inherits another's context variables
-        self._draining = Draining(async_store, settings.queues, settings.addresses, bool(settings.runner))
+        runs_programs = bool(settings.runner) and settings.app is None
+        kinds = None if runs_programs else self._kinds
+        self._draining = Draining(async_store, settings.queues, settings.addresses, runs_programs, kinds)
+        self._versions = settings.app.versions if settings.app and not settings.claim_once else []
         self._is_single = settings.once or settings.claim_once
         self._loop = asyncio.get_running_loop()
         self._timer = SharedTimer()
@@ -201,6 +214,7 @@ class WorkerRun:
                 for task in filter(None, (self._announcing, self._watching)):
                     task.cancel()
                     await asyncio.wait([task])
+                await self._withdraw_versions()
                 await self._link.background.finish(self._settings.grace_seconds)
         if self._error is not None:
             raise self._error
@@ -272,7 +286,8 @@ class WorkerRun:
         """Estimate the store's clock, announce the worker, and start claiming."""
         await self._sync_clock()
         settings = self._settings
-        is_awaited = settings.once and settings.addresses  # senders must know that their recipient runs
+        # Senders must know that their recipient runs, and newer code that its declarations are in use.
+        is_awaited = settings.once and (settings.addresses or self._versions)
         if (is_awaited or not self._is_single) and (seconds := await self._unless_stopped(self._announce())):
             self._announcing = asyncio.create_task(self._keep_announcing(seconds))
         self._idle_line = self._new_idle_line()
@@ -322,13 +337,23 @@ class WorkerRun:
         if announced.key_warning and (now_us := self._runtime.elapsed_us()) >= self._next_key_warning_us:
             self._next_key_warning_us = now_us + KEY_REMINDER_SECONDS * SECOND_US
             log.warning("%s", announced.key_warning)
+        if self._settings.app and self._versions:
+            await asyncio.to_thread(self._settings.app.check)
         return announced.interval_seconds
 
     async def _send_announcement(self) -> Announced:
         settings = self._settings
         slots = sum(slots.size for slots in self._dispatched)
         announce = partial(self._async_store.announce_worker, settings.name, settings.queues, slots)
-        return await announce(addresses=settings.addresses, kinds=self._kinds)
+        return await announce(addresses=settings.addresses, kinds=self._kinds, versions=self._versions)
+
+    async def _withdraw_versions(self) -> None:
+        """Tell the store that this worker's declarations are out of use, which it would notice later."""
+        if self._versions:
+            self._versions = []
+            with suppress(TesseraError, TimeoutError):
+                async with asyncio.timeout(LAST_CLAIM_SECONDS):
+                    await self._send_announcement()
 
     async def _keep_announcing(self, seconds: float) -> None:
         while True:
@@ -449,6 +474,7 @@ class WorkerRun:
             "handover": settings.handover,
             "addresses": settings.addresses,
             "runner": settings.runner,
+            "max_attempts": settings.app and settings.app.max_attempts,
         }
         if self._dispatched[0].size > 1:  # even for one task: an earlier claim with this key may have more
             return await store.claim_batch_or_wait(queues, settings.name, limit, **options)

@@ -6,8 +6,9 @@ To *drain* is to exit once the queues have nothing left for this worker.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
+from difflib import get_close_matches
 from hashlib import sha256
 from itertools import product
 from math import inf
@@ -18,7 +19,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.task_addresses import RECIPIENT
 from tessera.core.timestamps import instant_us, moment
-from tessera.queue.models import Counts, Lease, QueueCounts
+from tessera.queue.models import Backlog, Counts, Lease, QueueCounts
 from tessera.storage.port import CommitSummary, IdleWorker, NotifyingLoopWrites
 from tessera.worker.reports import log
 
@@ -184,8 +185,15 @@ class Draining:
     """Examines what is left in the queues of a worker that exits once it has nothing more to do."""
 
     def __init__(
-        self, store: AsyncTessera, queues: Sequence[str], addresses: Sequence[str], runs_programs: bool
+        self,
+        store: AsyncTessera,
+        queues: Sequence[str],
+        addresses: Sequence[str],
+        runs_programs: bool,
+        kinds: Sequence[str] | None,
     ) -> None:
+        """`kinds` are those that the worker has handlers for. With None, it waits for tasks of any kind."""
+        self._kinds = kinds
         self._store = store
         self._queues = queues
         self._addresses = addresses
@@ -193,6 +201,7 @@ class Draining:
         self._has_reported_waits = False
         self._examined: dict[str, QueueCounts] = {}  # the counts at the last search for delayed tasks
         self._reported_until = ""
+        self._reported: set[str] = set()
 
     def has_leases(self, counts: Counts) -> bool:
         """Return True if a task in the worker's queues is running."""
@@ -224,27 +233,59 @@ class Draining:
             log.info("draining: waiting for the task %s, which is delayed until %s", task_id, moment(until))
 
     async def is_all_stuck(self, before: Counts) -> bool:
-        """Return True if tasks remain, but each needs a failed task or a Python app, and report that."""
+        """Return True if tasks remain, but each needs a failed task or another program, and report that."""
         counts = self._own(before)
+        backlogs = [
+            await self._store.backlog(name, obstacles=True, by_handler=self._kinds is not None)
+            for name, count in counts.items()
+            if count.ready or count.waiting
+        ]
+        unknown = [text for backlog in backlogs for text in self._describe_unknown(backlog)]
+        # Tasks that wait for other tasks can then only be waiting for those without a handler.
+        has_other_causes = any(backlog.parked for backlog in backlogs) or any(
+            count.ready or count.leased or count.waiting
+            for name, count in before.queues.items()
+            if name not in counts
+        )
         reasons = []
-        for name, count in counts.items():
-            if count.ready or count.waiting:
-                backlog = await self._store.backlog(name, obstacles=True)
-                for_app = (backlog.python_tasks or 0) if self._runs_programs else 0
-                if count.ready > for_app or count.waiting > (backlog.blocked or 0):
-                    return False
-                if count.waiting:
-                    reasons.append(
-                        f"{count.waiting} in {name} blocked by a failed task (see `tessera status`)"
-                    )
-                if for_app:
-                    reasons.append(
-                        f"{for_app} in {name} left to a Python app (run `tessera work MODULE:APP`)"
-                    )
-        if not reasons or not counts.items() <= (await self._store.counts()).queues.items():
+        for backlog in backlogs:
+            name = backlog.queue
+            for_app = (backlog.python_tasks or 0) if self._runs_programs else 0
+            may_continue = counts[name].waiting > (backlog.blocked or 0) and (has_other_causes or not unknown)
+            if may_continue or (counts[name].ready > for_app and not self._is_all_unknown(backlog)):
+                self._report_once(unknown)
+                return False
+            if backlog.blocked:
+                reasons.append(f"{backlog.blocked} in {name} blocked by a failed task (see `tessera status`)")
+            if for_app:
+                reasons.append(f"{for_app} in {name} left to a Python app (run `tessera work MODULE:APP`)")
+        if not (reasons or unknown) or not counts.items() <= (await self._store.counts()).queues.items():
             return False
-        log.warning("not finished: %s", "; ".join(reasons))
+        log.warning("not finished: %s", "; ".join(reasons + unknown))
         return True
+
+    def _unknown_kinds(self, backlog: Backlog) -> list[str]:
+        """List the kinds of the queued tasks that neither this worker nor another has a handler for."""
+        return [kind for kind in backlog.unknown_kinds or () if kind not in (self._kinds or ())]
+
+    def _is_all_unknown(self, backlog: Backlog) -> bool:
+        # The store does not know this worker's handlers if it has not announced itself.
+        return backlog.only_unknown is True and self._unknown_kinds(backlog) == [
+            *(backlog.unknown_kinds or ())
+        ]
+
+    def _describe_unknown(self, backlog: Backlog) -> Iterator[str]:
+        for kind in self._unknown_kinds(backlog):
+            similar = get_close_matches(kind, self._kinds or (), n=1)
+            guess = f"did you mean {similar[0]!r}? " if similar else ""
+            command = f"tessera tasks list --queue {backlog.queue} --kind {kind} --state queued"
+            yield f"no running worker has a function or handler named {kind!r} ({guess}see `{command}`)"
+
+    def _report_once(self, problems: Iterable[str]) -> None:
+        for text in problems:
+            if text not in self._reported:
+                self._reported.add(text)
+                log.warning("draining: %s", text)
 
     async def is_all_addressed(self, before: Counts) -> bool:
         """Return True if tasks remain in the worker's queues, but each of them is addressed to others."""

@@ -28,7 +28,7 @@ from tessera.library import Tessera
 from tessera.opening import open as open_store
 from tessera.worker import monitoring, outages, store_access
 from tessera.worker.attempt import Handler
-from tessera.worker.claim_loop import ANY, MayClaim, Settings, WorkerRun, active_runs
+from tessera.worker.claim_loop import ANY, AppSettings, MayClaim, Settings, WorkerRun, active_runs
 from tessera.worker.reports import Listener, Log, Report, log
 
 YOUNG_OBJECTS_PER_SLOT: Final = 80  # more than an attempt allocates
@@ -415,6 +415,11 @@ def run_unattended(worker: Worker, pause_seconds: Callable[[], float]) -> None:
     Unlike `survive_pauses`, this leaves the heartbeats, and so a command's first token, as they are.
     """
     worker._settings = replace(worker._settings, pause_seconds=pause_seconds, runner="program")
+
+
+def run_app(worker: Worker, app: AppSettings) -> None:
+    """Make a worker's claims and announcements those of a Python app. Call this before it runs."""
+    worker._settings = replace(worker._settings, runner="app", app=app)
 
 
 def hang_up() -> tuple[signal.Signals, ...]:

@@ -19,7 +19,7 @@ TOPIC_COMMANDS = {
     "review show", "questions always", "questions revoke", "instructions", "wake", "lite",
     "upgrade-store", "purge", "queues", "schedules", "limits", "top", "steps", "alerts", "try",
     "doctor", "plan", "down", "open", "keys", "search", "mcp", "tasks", "retry", "records", "init", "up",
-    "failures", "cancel",
+    "failures", "cancel", "rollback",
 }  # fmt: skip
 TAUGHT = TOPIC_COMMANDS.union(*MAIN_COMMANDS.values())
 REPLACED = {"tasks send", "tasks requeue"}  # subcommands of a taught group

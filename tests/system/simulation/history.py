@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 
+from tessera.core.names import APP_DECLARATIONS
 from tests.support.simulation.cluster import Cluster
 from tests.support.simulation.scheduler import current_process
 
@@ -28,4 +29,5 @@ class History:
 
     def _observe(self, operation: str, request: bytes, outcome: Any) -> None:
         self.digest.update(msgspec.json.encode([self._cluster.now, operation, type(outcome).__name__]))
-        self.digest.update(request)
+        if APP_DECLARATIONS.encode() not in request:  # that record names the program that runs the simulation
+            self.digest.update(request)

@@ -118,7 +118,7 @@ def test_a_line_moves_on_after_a_change(cluster, app, start_app, change):
     first = task.enqueue(1_000)
     handles = [task.options(delay=2 + number).enqueue() for number in range(5)]
     start_app()
-    cluster.sleep(20)
+    cluster.sleep(25)  # a worker that has just started restores its declarations
     if change == "raise":
         store.define_shared_limit("llm", at_once=10)
     elif change == "remove":

@@ -61,7 +61,7 @@ def test_a_step_survives_a_day_without_heartbeats(cluster, store, node, app, sta
     assert (effects, store.task(task_id).state, store.task(task_id).failures) == (["a"], "done", 0)
 
 
-def enqueue_two_steps(app, is_async, effects):
+def enqueue_two_steps(app, is_async, effects, retries=0):
     """Enqueue a task whose first step takes 10 s. Each step adds its name and input to `effects`."""
 
     def effect(name, label):
@@ -76,7 +76,7 @@ def enqueue_two_steps(app, is_async, effects):
         for name in "ab":
             context.step(name, effect, name, label)
 
-    return app.task(flow if is_async else sync_flow, retries=0).enqueue("1").task_id
+    return app.task(flow if is_async else sync_flow, retries=retries).enqueue("1").task_id
 
 
 def let_the_claim_win(cluster, store, node, response="prompt", meanwhile=lambda: None):
@@ -130,7 +130,7 @@ def test_a_worker_that_claims_its_own_task_repeats_no_step(
 @pytest.mark.parametrize("change", ["edited", "claimed"])
 def test_a_worker_starts_its_own_task_again_if_it_has_changed(cluster, store, node, app, start_app, change):
     effects = []
-    task_id = enqueue_two_steps(app, True, effects)
+    task_id = enqueue_two_steps(app, True, effects, retries=1)
     start_app()
     cluster.until(lambda: effects)
 

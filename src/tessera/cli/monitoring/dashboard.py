@@ -60,7 +60,7 @@ COST_SECONDS: Final = 24 * 3_600
 # Problems are listed in this order. Questions and reviews are listed together.
 _ORDER: Final = (
     "killed", "key", "question", "idle", "blocked", "session", "dead", "mail", "unread", "agent", "stalled",
-    "worker", "doubt", "paused",
+    "worker", "doubt", "paused", "unused",
 )  # fmt: skip
 _LABELS: Final = {"killed": "failed", "dead": "failed", "question": "asks", "session": "asks"}  # in `top`
 

@@ -26,8 +26,9 @@ if TYPE_CHECKING:
 def status(store: Tessera, emit: Any) -> None:
     """Show what needs attention or is running.
 
-    Lists open questions, failures, expiring API keys, unresponsive workers, and stalled or paused queues,
-    each with the command that deals with it. Also lists the team's jobs, the agents in your terminals, your
+    Lists open questions, failures, expiring API keys, unresponsive workers, stalled or paused queues, and
+    an app's limits and schedules that no running worker declares, each with the command that deals with it.
+    Also lists the team's jobs, the agents in your terminals, your
     unread mail, and results that have not reached the agents that asked for them. Use `tessera top` for a
     live view.
 

@@ -202,8 +202,6 @@ class DryRun:
         handler = TaskHandler(
             task,
             limits=(),
-            attempts={},
-            max_attempts={},
             runtime=self._runtime,
             signature=self._app._signature(task),
         )

@@ -23,10 +23,10 @@ from tessera.core.loggers import get_logger
 from tessera.core.names import APP_SIGNATURES
 from tessera.core.runtime import Runtime
 from tessera.durable.declaration import Declaration
-from tessera.durable.deploying.store_setup import read_list
 from tessera.durable.inputs.comparison import Inputs
 from tessera.durable.validation import values
 from tessera.library import Tessera
+from tessera.monitoring.declarations import read_record
 from tessera.worker import Release
 
 DEPLOYMENT_US_MAX: Final = 24 * 3_600 * SECOND_US  # after this, the newer version counts as rolled back
@@ -152,7 +152,8 @@ class Signature:
         ]
 
     def _read(self) -> tuple[list[Version], int | None]:
-        return read_list(self.store, APP_SIGNATURES, self._task.schedule_name, Version)
+        versions, revision = read_record(self.store, APP_SIGNATURES, self._task.schedule_name, list[Version])
+        return versions or [], revision
 
 
 def _parts(schema: Any, path: str = "") -> Iterator[tuple[str, str, str]]:

@@ -434,7 +434,8 @@ class Execution:
 
     def will_retry(self, error: BaseException) -> bool:
         """Return True if the task would get another attempt after `error`. Progress restores its attempts."""
-        failures = 0 if self.history.has_progressed else self.held.lease.failures
+        lease = self.held.lease
+        failures = 0 if self.history.has_progressed else lease.failures + (lease.crashes or 0)
         # Even without attempts, a rate limit error pauses the task instead of failing it.
         return self.policy.will_retry(error, math.inf if self.is_exhausted(error) else failures)
 

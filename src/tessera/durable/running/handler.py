@@ -46,31 +46,20 @@ from tessera.worker.activity import Guarded
 from tessera.worker.outcomes import Suspend
 
 SAVE_SECONDS: Final = 2.0  # for the results of finished steps, when the worker stops
+_NO_ATTEMPTS: Final = Release(reason="a crash has used its last attempt")  # the next claim fails the task
 
 
 class TaskHandler:
     """Runs one task function. Register `handle` with a worker."""
 
     def __init__(
-        self,
-        task: Declaration,
-        limits: Collection[Limit],
-        attempts: dict[str, int],
-        max_attempts: dict[str, int],
-        runtime: Runtime,
-        signature: Signature,
+        self, task: Declaration, limits: Collection[Limit], runtime: Runtime, signature: Signature
     ) -> None:
-        """Create a handler for the declared `task`.
-
-        `attempts` maps a queue's name to the number of attempts that `task` gets in that queue. In any other
-        queue, the queue's `max_attempts` applies.
-        """
+        """Create a handler for the declared `task`."""
         tracker.add_listeners()
         self._task = task
         self._limits = limits
-        self._attempts = attempts
         self._runtime = runtime
-        self._attempts_by_queue = max_attempts | attempts
         self._signature = signature
         self.handle = self._handle_async if task.parameters.is_async else self._handle_sync
 
@@ -122,7 +111,8 @@ class TaskHandler:
         return self.call(context, may_leave=may_leave)
 
     async def _handle_async(self, lease: models.Lease, context: Context, may_leave: bool = True) -> Any:
-        self._check_attempts(lease)
+        if _is_exhausted(lease):
+            return _NO_ATTEMPTS
         histories: list[History] = []
         try:
             result = await run_async(partial(self._run, histories, may_leave), context, self.policy(lease))
@@ -137,7 +127,8 @@ class TaskHandler:
         return output
 
     def _handle_sync(self, lease: models.Lease, context: Context, may_leave: bool = True) -> Any:
-        self._check_attempts(lease)
+        if _is_exhausted(lease):
+            return _NO_ATTEMPTS
         histories: list[History] = []
         try:
             result = run_sync(partial(self._run, histories, may_leave), context, self.policy(lease))
@@ -151,18 +142,8 @@ class TaskHandler:
             asyncio.run_coroutine_threadsafe(_save_exact(context, exact), context.loop).result()
         return output
 
-    def _check_attempts(self, lease: models.Lease) -> None:
-        """Raise `Failed` if the task has no retries left."""
-        # After an expired lease, the store retries up to `max_attempts`, which can exceed `retries`.
-        if self._is_exhausted(lease, lease.failures):
-            raise Failed(
-                f"no retries are left: attempt {lease.attempts - 1} ended without a result, probably because "
-                "its worker was killed or its lease expired",
-                retry=False,
-            )
-
     def _will_retry(self, lease: models.Lease, error: BaseException, failures: float) -> bool:
-        has_attempts = failures + 1 < self._attempts_by_queue.get(lease.queue, 0)
+        has_attempts = failures + 1 < (lease.max_attempts or 0)
         return self._release_for(error) is not None or (has_attempts and not self._final_causes(error))
 
     def _release_for(self, error: BaseException) -> Release | None:
@@ -177,17 +158,14 @@ class TaskHandler:
         never_retried = (TaskFailed, ApprovalTimeout, MessageTimeout, *self._task.no_retry)
         return [leaf for leaf in leaves(error) if isinstance(leaf, never_retried) or _is_final(leaf)]
 
-    def _is_exhausted(self, lease: models.Lease, failures: int) -> bool:
-        return lease.queue in self._attempts and failures >= self._attempts[lease.queue]
-
     def _after_error(
         self, lease: models.Lease, error: Exception, histories: list[History]
     ) -> Release | UnfamiliarInput:
         """Decide what happens to the task after its function raised `error`.
 
         For a rate limit error, return a `Release`, which puts the task back without counting a failure. Raise
-        `Failed` if the error is not retryable or no retries are left. Return an `UnfamiliarInput` for the
-        caller to handle, and raise any other error again.
+        `Failed` if the error is not retryable. Return an `UnfamiliarInput` for the caller to handle, and
+        raise any other error again.
         """
         if isinstance(error, UnfamiliarInput):
             return error
@@ -199,9 +177,9 @@ class TaskHandler:
                 return after_repeats(release, histories[-1].fruitless_attempts)
             return after_repeats(release, lease.attempts - lease.failures - lease.parks)
         final = self._final_causes(error)
-        if not final and not self._is_exhausted(lease, lease.failures + 1):
+        if not final:
             raise error
-        shown = final[0] if final else error
+        shown = final[0]
         text = str(shown) if isinstance(shown, Failed) else f"{type(shown).__name__}: {shown}"
         raise Failed(text, retry=False) from error
 
@@ -217,6 +195,11 @@ class TaskHandler:
                 "function or its return type, then run `tessera retry`",
                 retry=False,
             ) from None
+
+
+def _is_exhausted(lease: models.Lease) -> bool:
+    """Return True if this worker got the task only because it has the name of the one that crashed."""
+    return isinstance(lease.crashes, int) and lease.failures + lease.crashes >= (lease.max_attempts or 0)
 
 
 async def _save_exact(context: Context, exact: Any) -> None:

@@ -499,6 +499,8 @@ class RunningWorker(Answer, frozen=True):
     queues: list[str]
     addresses: list[str]
     """The recipients whose tasks it takes, besides the tasks without a recipient."""
+    versions: list[str] | UnsetType = UNSET
+    """For a Python app: the versions of the limits, budgets and schedules that it declares."""
 
 
 class JoinedAgents(Answer, frozen=True):

@@ -174,6 +174,12 @@ class Announcement(Row, frozen=True):
     seen_at: int
 
 
+class RunningAnnouncement(Announcement, frozen=True):
+    """A recent announcement, with the JSON array of the `versions` that an app's worker runs."""
+
+    versions: str | None
+
+
 class AnnouncedAddress(Row, frozen=True):
     """When a worker last announced an address. See `workers.py` for the format of `name`."""
 

@@ -56,7 +56,7 @@ from tessera.queue.handover.rows import OverviewRow
 from tessera.queue.limits import resources
 from tessera.queue.models import Announced, AnnounceWorker
 from tessera.queue.rows import EventRow, TaskRow
-from tessera.queue.state import tasks
+from tessera.queue.state import lease_terms, tasks
 from tessera.queue.state.event_log import first_event_at
 from tessera.storage.port import Transaction
 
@@ -78,6 +78,7 @@ def announce_worker(tx: Transaction, runtime: Runtime, caller: Caller, request: 
     queues = {tasks.accessible_queue(tx, caller, name).queue for name in request.queues}
     warning = key_expiry.warning_for(tx, caller)
     kinds = json_text(request.kinds) if request.kinds else None
+    versions = json_text(request.versions) if request.versions else None
     runtime.crash_point("announce_worker.read")
 
     tx.save_any("forget_workers", [SimpleNamespace(before=tx.now - WORKER_KEPT_SECONDS * SECOND_US)])
@@ -88,6 +89,7 @@ def announce_worker(tx: Transaction, runtime: Runtime, caller: Caller, request: 
             queue=queue,
             slots=request.slots,
             kinds=kinds,
+            versions=versions,
             now=tx.now,
         )
     if request.addresses:
@@ -159,10 +161,14 @@ def _running_workers(tx: Transaction, queues: str | None) -> list[RunningWorker]
     after = tx.now - WORKER_GONE_SECONDS * SECOND_US
     addresses_of = _addresses_by_announcement(tx, after)
     served: dict[tuple[str, ...], list[str]] = {}  # workers that share a name may have different addresses
+    versions: dict[str, set[str]] = {}
     for row in tx.all("running_workers", after=after, queues=queues, limit=LEASES_SCANNED_MAX):
-        served.setdefault((row.worker, *addresses_of.get(row, ())), []).append(row.queue)
+        addresses = addresses_of.get(Announcement(row.worker, row.queue, row.seen_at), ())
+        served.setdefault((row.worker, *addresses), []).append(row.queue)
+        versions.setdefault(row.worker, set()).update(msgspec.json.decode(row.versions or "[]"))
     return [
-        RunningWorker(name, sorted(names), addresses) for (name, *addresses), names in sorted(served.items())
+        RunningWorker(name, sorted(names), addresses, sorted(versions[name]) or UNSET)
+        for (name, *addresses), names in sorted(served.items())
     ]
 
 
@@ -187,7 +193,8 @@ def _held(tx: Transaction, row: TaskRow, title: str, overview: OverviewRow) -> H
     assert row.hard_expires_at is not None
     queue = tasks.queue_of(tx, row)
     is_current_attempt = overview.fencing_token == row.fencing_token
-    heard_at = row.expires_at - queue.heartbeat_seconds * queue.miss_limit * SECOND_US
+    terms = lease_terms.of(queue, row.app_attempts)
+    heard_at = row.expires_at - terms.heartbeat_seconds * terms.miss_limit * SECOND_US
     return HeldTask(
         task_id=row.task_id,
         title=title,

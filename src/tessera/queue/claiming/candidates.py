@@ -38,7 +38,8 @@ from tessera.queue.limits.rows import GroupedRow
 from tessera.queue.limits.shared_usage import SharedResources
 from tessera.queue.models import Claim, ClaimBatch
 from tessera.queue.rows import HeldSuspect, QueueRow, TaskRow
-from tessera.queue.state import briefs
+from tessera.queue.state import briefs, lease_terms
+from tessera.queue.state.lapses import read_lapse
 from tessera.storage.port import Transaction
 
 RETRY_HELD_SECONDS: Final = 5  # suggested retry delay when limits block tasks until a lease ends
@@ -70,7 +71,8 @@ class CandidateTasks(Struct):
     def first(self, queue: QueueRow, filters: Filters, caller: Caller, request: Claim) -> list[TaskRow]:
         """Return the queue's next ready tasks, except those already assigned in this transaction."""
         ready = self._first_admitted(queue, filters, caller, request)
-        while request.runner and (narrower := _without_python_tasks(self.tx, queue, filters, ready)):
+        runs_programs = request.runner in ("program", "swarm")
+        while runs_programs and (narrower := _without_python_tasks(self.tx, queue, filters, ready)):
             filters = narrower
             ready = self._first_admitted(queue, filters, caller, request)
         return ready
@@ -300,11 +302,11 @@ class _Suspects(Struct):
         return True
 
     def _suspect(self, task: TaskRow | HeldSuspect) -> _Suspect:
-        lapse = overdue.read_lapse(task.lapse)
+        lapse = read_lapse(task.lapse)
         now = self.tx.now
         return _Suspect(
             lapse.crashes,
-            overdue.is_last_chance(self.tx.one("queue_numbered", queue=task.queue), lapse, task.failures),
+            lease_terms.is_last_chance(self.tx.one("queue_numbered", queue=task.queue), task),
             now - (task.claimed_at or now) > 2 * (lapse.expires_at - lapse.claimed_at),
         )
 

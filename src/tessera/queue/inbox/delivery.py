@@ -98,7 +98,7 @@ def _end_substitutes(tx: Transaction, runtime: Runtime, rows: Sequence[InboxRow]
         runtime.crash_point("settle.read")
         endings.write_cancellation(tx, replace(cancellation, reasons=problems), "", rows[0].key_id)
     else:
-        failed = [failures.unreadable(tx, task, problems[task.task_id]) for task in substitutes]
+        failed = [failures.unrunnable(tx, task, problems[task.task_id]) for task in substitutes]
         ended = endings.plan(tx, [failure.after for failure in failed])
         runtime.crash_point("settle.read")
         for failure in failed:

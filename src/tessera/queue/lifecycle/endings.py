@@ -39,7 +39,15 @@ from tessera.queue.limits import held_locks, reservations, task_groups
 from tessera.queue.limits.rows import HeldLocks
 from tessera.queue.parking import blocked_tasks
 from tessera.queue.rows import Descendant, HeldBack, TaskRow
-from tessera.queue.state import briefs, label_index, removed_tasks, stored_jobs, tasks, transitions
+from tessera.queue.state import (
+    briefs,
+    label_index,
+    lease_terms,
+    removed_tasks,
+    stored_jobs,
+    tasks,
+    transitions,
+)
 from tessera.queue.state.transitions import NewTask
 from tessera.queue.waits import suspensions
 from tessera.storage.port import Transaction
@@ -386,7 +394,8 @@ def _cleanup_task(tx: Transaction, task_id: str, row: TaskRow, brief: briefs.Bri
     from tessera.queue.state import new_tasks  # deferred: claims and submits also load this module
 
     # A running worker learns of the cancellation from its next heartbeat.
-    stopped_at = tx.now + tasks.queue_of(tx, row).heartbeat_seconds * SECOND_US
+    terms = lease_terms.of(tasks.queue_of(tx, row), row.app_attempts)
+    stopped_at = tx.now + terms.heartbeat_seconds * SECOND_US
     labels = needs.without_mark(label_text.decode(row.labels))
     labels.pop(task_addresses.SENDER, None)  # the sender does not wait for a clean-up
     return replace(

@@ -48,12 +48,12 @@ def plan(
     return _dead_lettered(tx, task, after) if after.state == DEAD else Failure(task, after, None)
 
 
-def unreadable(tx: Transaction, task: TaskRow, error: str) -> Failure:
-    """Return the `Failure` that dead-letters a ready task whose stored input is corrupt.
+def unrunnable(tx: Transaction, task: TaskRow, error: str) -> Failure:
+    """Return the `Failure` that dead-letters a ready task, for example because its stored input is corrupt.
 
     Left in the queue, such a task would block the tasks behind it.
     """
-    after = transitions.unreadable(task, tx.now, error)
+    after = transitions.unrunnable(task, tx.now, error)
     return _dead_lettered(tx, task, after)
 
 

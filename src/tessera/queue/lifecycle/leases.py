@@ -27,7 +27,7 @@ from tessera.queue.lifecycle import handover, overdue
 from tessera.queue.models import Handover, Input, Lease, LeaseText, Outcome, ReadLease
 from tessera.queue.parking import blocked_tasks
 from tessera.queue.rows import OutcomeRow, QueueRow, TaskRow
-from tessera.queue.state import briefs, lineages, removed_tasks, stored_results, tasks
+from tessera.queue.state import briefs, lease_terms, lineages, removed_tasks, stored_results, tasks
 from tessera.storage.port import Overdue, Transaction
 
 
@@ -86,6 +86,8 @@ def to_model(queue: QueueRow, task: TaskRow, contents: Contents) -> Lease:
     assert task.claimed_at is not None
     assert task.expires_at is not None
     assert task.hard_expires_at is not None
+    terms = lease_terms.of(queue, task.app_attempts)
+    counts_crashes = lease_terms.crashes_use_attempts(queue, task)
     return Lease(
         task_id=task.task_id,
         queue=queue.name,
@@ -101,7 +103,7 @@ def to_model(queue: QueueRow, task: TaskRow, contents: Contents) -> Lease:
         claimed_at=rfc3339(task.claimed_at),
         expires_at=rfc3339(task.expires_at),
         hard_expires_at=rfc3339(task.hard_expires_at),
-        heartbeat_seconds=queue.heartbeat_seconds,
+        heartbeat_seconds=terms.heartbeat_seconds,
         parent_id=contents.parent_id,
         depth=task.depth,
         traceparent=contents.brief.traceparent,
@@ -113,6 +115,8 @@ def to_model(queue: QueueRow, task: TaskRow, contents: Contents) -> Lease:
         labels=_labels(task.labels) if task.labels else UNSET,
         layout=contents.brief.layout or UNSET,
         is_requeued=task.requeued_from is not None or UNSET,
+        max_attempts=UNSET if task.app_attempts is None else terms.max_attempts,
+        crashes=lease_terms.attempts_lost(queue, task) if counts_crashes else UNSET,
     )
 
 

@@ -27,11 +27,16 @@ from tessera.core.states import INPUT, LEASED, READY, WAITING
 from tessera.queue.lifecycle import endings, failures
 from tessera.queue.limits import held_locks, task_groups
 from tessera.queue.rows import TIMED_OUT, QueueRow, TaskRow
-from tessera.queue.state import event_log, stored_jobs, tasks, transitions
+from tessera.queue.state import event_log, lease_terms, stored_jobs, tasks, transitions
+from tessera.queue.state.lapses import Lapse, read_lapse, with_lapse
 from tessera.queue.waits import suspensions
 from tessera.storage.port import Overdue, Transaction
 
 EXPIRED = "expired: the task did not finish before its deadline"
+NO_RETRIES = (
+    f"{LAPSED}: its worker died, was stopped or lost the store, and no retries are left. Check what the "
+    "task has already done before you retry it"
+)
 UNREADABLE = "the stored brief does not match its hash"
 
 
@@ -88,12 +93,30 @@ def process_task(serial: int, tx: Transaction, runtime: Runtime) -> int:
 
 def dead_letter_unreadable(serial: int, tx: Transaction, runtime: Runtime) -> int:
     """Dead-letter a ready task whose stored input is corrupt."""
-    failure = failures.unreadable(tx, tx.one("task_numbered", serial=serial), UNREADABLE)
+    failure = failures.unrunnable(tx, tx.one("task_numbered", serial=serial), UNREADABLE)
     ended = endings.plan(tx, [failure.after])
     runtime.crash_point("settle.read")
 
     failures.write(tx, failure, None, unreadable=True)
     endings.write(tx, ended)
+    runtime.crash_point("settle.written")
+    return 1
+
+
+def dead_letter_exhausted(found: TaskRow, tx: Transaction, runtime: Runtime) -> int:
+    """Dead-letter a ready task that a claim has found to have no attempts left."""
+    task: TaskRow = tx.one("task_numbered", serial=found.serial)
+    if task.revision != found.revision:  # its worker may have reclaimed it
+        return 0
+    has_crashed = task.last_error == LAPSED
+    failure = failures.unrunnable(tx, task, NO_RETRIES if has_crashed else task.last_error or NO_RETRIES)
+    ended = endings.plan(tx, [failure.after])
+    cleanups = endings.cleanups_after_crashes(tx, [failure.after] if has_crashed else [])
+    runtime.crash_point("settle.read")
+
+    failures.write(tx, failure, None)
+    endings.write(tx, ended)
+    endings.write_cleanups(tx, cleanups, reasons={}, key_id=None)
     runtime.crash_point("settle.written")
     return 1
 
@@ -125,6 +148,8 @@ def _process(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
     lapsed_tasks = [task for task in due if task.state == LEASED and task.expires_at is not None]
     if extended := [after for task in lapsed_tasks if (after := _with_grace_period(tx, task))]:
         return _save_grace_periods(tx, runtime, extended)
+    progressed = {task.serial for task in lapsed_tasks if _has_earned_attempts(tx, task)}
+    lapsed_tasks = [replace(task, failures=0) if task.serial in progressed else task for task in lapsed_tasks]
     lapse_failures = [_plan_lapse(tx, runtime, task) for task in lapsed_tasks]
     ended = endings.plan(tx, [item.after for item in lapse_failures], stops_jobs=True)
     cleanups = endings.cleanups_after_crashes(tx, [item.after for item in lapse_failures])
@@ -144,6 +169,8 @@ def _process(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
     for failure in lapse_failures:
         task = failure.before
         holder_key_id = failure.before.key_id
+        if task.serial in progressed:
+            event_log.note(tx, "failures_reset", task, holder_key_id)
         event_log.note(tx, "lease_lapsed", task, holder_key_id)
         failures.write(tx, failure, holder_key_id)
         if task.serial in running:
@@ -164,32 +191,11 @@ def _process(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
     return len(lapsed_tasks) + len(startable) + len(waiting)
 
 
-class Lapse(msgspec.Struct, frozen=True):
-    """A task's last expired lease. `crashes` counts the lapses since the task last made progress."""
-
-    crashes: int = 0
-    fencing_token: int = 0
-    worker: str = ""
-    key_id: str | None = None
-    claim_key: str | None = None
-    claimed_at: int = 0
-    expires_at: int = 0
-    hard_expires_at: int = 0
-
-
-def read_lapse(column: str | None) -> Lapse:
-    """Decode a task's `lapse` column."""
-    return msgspec.json.decode(column or "{}", type=Lapse)
-
-
-def with_lapse(task: TaskRow, lapse: Lapse, **changes: int | None) -> TaskRow:
-    """Return `task` with `lapse`, after applying `changes` to the lapse."""
-    return replace(task, lapse=msgspec.json.encode(replace(lapse, **changes)).decode())
-
-
-def is_last_chance(queue: QueueRow, lapse: Lapse, failed: int) -> bool:
-    """Return True if one more crash would dead-letter a task that has `failed` failures."""
-    return lapse.crashes + 1 >= queue.max_crashes if queue.max_crashes else failed + 1 >= queue.max_attempts
+def _has_earned_attempts(tx: Transaction, task: TaskRow) -> bool:
+    """Return True if a crashed attempt finished a step. Its worker would then have reset the failures."""
+    if not (task.failures and lease_terms.crashes_use_attempts(tasks.queue_of(tx, task), task)):
+        return False
+    return tx.one("step_of_attempt", serial=task.serial, attempt=task.attempts) is not None
 
 
 def _with_grace_period(tx: Transaction, task: TaskRow) -> TaskRow | None:
@@ -198,29 +204,32 @@ def _with_grace_period(tx: Transaction, task: TaskRow) -> TaskRow | None:
     That is so if the task would die, or if another task could take its lock or its place under a limit.
     """
     queue = tasks.queue_of(tx, task)
+    terms = lease_terms.of(queue, task.app_attempts)
     last_lapse = read_lapse(task.lapse)
-    until = tx.now + _hold_seconds(queue, task, last_lapse) * SECOND_US
-    if not queue.max_crashes or until <= tx.now or until >= (task.hard_expires_at or 0):
+    until = tx.now + _hold_seconds(terms, task, last_lapse) * SECOND_US
+    if not terms.max_crashes or until <= tx.now or until >= (task.hard_expires_at or 0):
         return None
     after = with_lapse(replace(transitions.revised(task), expires_at=until), last_lapse, expires_at=until)
-    return after if queue.limited or is_last_chance(queue, last_lapse, task.failures) else None
+    return after if queue.limited or last_lapse.crashes + 1 >= terms.max_crashes else None
 
 
 def _plan_lapse(tx: Transaction, runtime: Runtime, task: TaskRow) -> failures.Failure:
     """Plan the retry or the death of a task whose lease has expired."""
     queue = tasks.queue_of(tx, task)
+    terms = lease_terms.of(queue, task.app_attempts)
     last_lapse = read_lapse(task.lapse)
     # The fields of `Lapse` are copied from the task's lease columns, which have the same names.
-    task = with_lapse(
-        task, msgspec.convert(task, Lapse, from_attributes=True), crashes=last_lapse.crashes + 1
-    )
-    if not queue.max_crashes or task.expires_at == task.hard_expires_at:
-        return failures.plan(tx, runtime, task, LAPSED)
-    if is_last_chance(queue, last_lapse, task.failures):
+    lapse = replace(msgspec.convert(task, Lapse, from_attributes=True), crashes=last_lapse.crashes + 1)
+    lapsed = with_lapse(task, lapse, uncounted=last_lapse.uncounted)
+    if not terms.max_crashes or task.expires_at == task.hard_expires_at:
+        return failures.plan(tx, runtime, lapsed, LAPSED)
+    if lapse.crashes >= terms.max_crashes:
         error = f"{task.kind} keeps crashing its worker (segfault, exit or out of memory)"
-        return failures.plan(tx, runtime, task, error, retry=False)
-    after = transitions.released(task, tx.now, _hold_seconds(queue, task, last_lapse))
-    return failures.Failure(task, replace(after, last_error=LAPSED), None)
+        return failures.plan(tx, runtime, lapsed, error, retry=False)
+    # Even without attempts left, the task is kept for its worker. The next claim dead-letters it.
+    lapsed = with_lapse(task, lapse, uncounted=last_lapse.uncounted + 1)
+    after = transitions.released(lapsed, tx.now, _hold_seconds(terms, task, last_lapse))
+    return failures.Failure(lapsed, replace(after, last_error=LAPSED), None)
 
 
 def _hold_seconds(queue: QueueRow, task: TaskRow, last_lapse: Lapse) -> int:

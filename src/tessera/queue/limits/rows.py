@@ -284,3 +284,10 @@ class HeldLocks(Row, frozen=True):
     uses: str | None
     key_id: str | None
     expires_at: int
+
+
+class LeaseDeadline(Row, frozen=True):
+    """When a lease expires, and what decides its heartbeat interval."""
+
+    expires_at: int
+    app_attempts: int | None

@@ -429,9 +429,10 @@ select s.* from json_each(:resources) j
   cross join limit_states s on s.queue = :queue and s.resource = j.value and s.kind = '';
 
 -- name: last_lease_deadline
--- row: Scalar
--- Get the latest deadline among a queue's leases, or null.
-select (select expires_at from leases where queue = :queue order by expires_at desc limit 1) as value;
+-- row: LeaseDeadline
+-- Get the latest deadline among a queue's leases.
+select h.expires_at, (select t.app_attempts from tasks t where t.serial = h.serial) as app_attempts
+from leases h where h.queue = :queue order by h.expires_at desc limit 1;
 
 -- name: shared_rules
 -- row: Text

@@ -22,8 +22,9 @@ from tessera.core.names import EFFECT_CLASSES, EVENT_NUMBER
 from tessera.queue.limits.capacity import QUEUE, Capacity
 from tessera.queue.limits.reservations import LAST
 from tessera.queue.limits.resources import TOGETHER
-from tessera.queue.limits.rows import LaneRow, WaitingGroup
+from tessera.queue.limits.rows import LaneRow, LeaseDeadline, WaitingGroup
 from tessera.queue.rows import HealthRow, QueueRow
+from tessera.queue.state import lease_terms
 from tessera.storage.port import Transaction
 
 STALLED_SECONDS: Final = 300  # an alert rule sets its own duration
@@ -156,8 +157,11 @@ def _last_heartbeat(tx: Transaction, queue: QueueRow, health: HealthRow) -> int:
     Each heartbeat sets the lease's deadline a fixed interval ahead, so this subtracts that interval from the
     latest deadline.
     """
-    deadline = tx.one("last_lease_deadline", queue=queue.queue).value if health.leased else None
-    return 0 if deadline is None else deadline - queue.heartbeat_seconds * queue.miss_limit * SECOND_US
+    latest: LeaseDeadline | None = tx.one("last_lease_deadline", queue=queue.queue) if health.leased else None
+    if latest is None:
+        return 0
+    terms = lease_terms.of(queue, latest.app_attempts)
+    return latest.expires_at - terms.heartbeat_seconds * terms.miss_limit * SECOND_US
 
 
 def _claimable_since(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:

@@ -24,14 +24,14 @@ from tessera.core import task_addresses
 from tessera.core.canonical_json import canonical, json_text
 from tessera.core.cron_syntax import reject_oversized_steps
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError
-from tessera.core.limits import BRIEF_BYTES_MAX, OVERDUE_BATCH_MAX
+from tessera.core.limits import BRIEF_BYTES_MAX, OVERDUE_BATCH_MAX, SECOND_US, WORKER_GONE_SECONDS
 from tessera.core.models import NULL, ListNames, decode, initial_values
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
-from tessera.core.states import ENDED
+from tessera.core.states import ENDED, LEASED
 from tessera.core.text import label_text
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
-from tessera.queue import enqueue
+from tessera.queue import declared, enqueue
 from tessera.queue.enqueue import queue_for
 from tessera.queue.lifecycle.endings import Cancellation, plan_cancellation, write_cancellation
 from tessera.queue.models import Enqueued, EnqueuedBefore, TaskSpec
@@ -231,7 +231,7 @@ def process_due_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
     page = [
         Slots(entry.row, [task_id for task_id in entry.task_ids if task_id not in existing]) for entry in page
     ]
-    planned = plan(tx, runtime, OWNER, page)
+    planned = plan(tx, runtime, OWNER, _without_backlog(tx, queue, page))
     runtime.crash_point("settle_schedule.read")
 
     for row, error in invalid:
@@ -241,6 +241,21 @@ def process_due_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
     planned.write(tx, OWNER)
     runtime.crash_point("settle_schedule.written")
     return len(planned.new.tasks)
+
+
+def _without_backlog(tx: Transaction, queue: int, page: list[Slots]) -> list[Slots]:
+    """Skip the slots of apps' schedules whose previous task waits for a function that no worker has."""
+    unfinished = _unfinished(tx, [slots.row for slots in page if slots.task_ids])
+    waiting = {name: task.kind for name, task in unfinished.items() if task.state != LEASED}
+    if not waiting:
+        return page
+    announced = tx.all("kinds_of_workers", queue=queue, after=tx.now - WORKER_GONE_SECONDS * SECOND_US)
+    if not all(row.value for row in announced):  # a worker takes every kind
+        return page
+    handled = {kind for row in announced for kind in msgspec.json.decode(row.value)}
+    unserved = {name for name, kind in waiting.items() if kind not in handled}
+    orphans = unserved and unserved & declared.schedule_names(tx)
+    return [replace(slots, is_skipped=slots.row.name in orphans) for slots in page]
 
 
 def _times_of(row: ScheduleRow) -> Times:
@@ -279,6 +294,7 @@ class Slots(Struct, frozen=True):
 
     row: ScheduleRow
     task_ids: list[str]
+    is_skipped: bool = False
 
 
 class ScheduleChanges(Struct, frozen=True):
@@ -367,7 +383,7 @@ def _plan_together(
             last_task_id = next(resulting_ids)
         after = replace(row, revision=row.revision + 1, last_task_id=last_task_id)
         outcome = ScheduleChanges(after, slots.task_ids[: len(slots.task_ids) - len(wanted)])
-        if row.overlap == "cancel" and before is not None and wanted[-1].task_id in created:
+        if row.overlap == "cancel" and before is not None and wanted and wanted[-1].task_id in created:
             replaced.append(before)
             outcome = replace(outcome, replaced=before.serial)
         outcomes.append(outcome)
@@ -381,7 +397,7 @@ def _specs(slots: Slots, before: TaskRow | None) -> list[TaskSpec]:
     created while `before` is unfinished. With `overlap="wait"`, the new tasks run after it.
     """
     row = slots.row
-    wanted = slots.task_ids
+    wanted = [] if slots.is_skipped else slots.task_ids
     if row.overlap in ("skip", "cancel"):  # one task at a time, so keep only the last slot
         wanted = [] if row.overlap == "skip" and before is not None else wanted[-1:]
     specs: list[TaskSpec] = []

@@ -2,12 +2,14 @@
 
 The settings that `QueueRow` has are columns. All others share one JSON object per queue, which omits those
 that have their default value. A new setting therefore needs no SQL.
+
+A setting is *chosen* if it differs from its default, or is *pinned*: explicitly set to its default.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Any, Final
 
 import msgspec
@@ -22,11 +24,33 @@ Settings = Mapping[str, Any]
 
 _COLUMNS: Final = tuple(name for name in DefineQueue.__struct_fields__ if name in QueueRow.__struct_fields__)
 JSON_SETTINGS: Final = tuple(name for name in DefineQueue.__struct_fields__ if name not in _COLUMNS)
+# For these, it matters whether a person has chosen the default value.
+_PINNABLE: Final = (
+    "heartbeat_seconds", "miss_limit", "lease_seconds", "max_attempts", "backoff_base_seconds", "max_crashes",
+)  # fmt: skip
 
 
+@cache
 def defaults() -> Settings:
     """Return the settings of a new queue."""
     return initial_values(DefineQueue)
+
+
+def pinned(queue: QueueRow) -> list[str]:
+    """Return the names of the settings that were explicitly set to their default value."""
+    return (queue.pinned_settings or "").split()
+
+
+def pinned_after(before: Settings, changes: Settings) -> list[str]:
+    """Return the pinned settings of a queue whose settings get `changes`."""
+    explicit = {*before.get("pinned", ()), *changes}
+    after = {**before, **changes}
+    return [name for name in _PINNABLE if name in explicit and after[name] == defaults()[name]]
+
+
+def is_chosen(config: QueueConfig, name: str) -> bool:
+    """Return True if a setting was set explicitly, even if to its default value."""
+    return getattr(config, name) not in (msgspec.UNSET, defaults()[name]) or name in (config.pinned or ())
 
 
 def get(tx: Transaction, queue: QueueRow, name: str) -> Any:
@@ -45,7 +69,8 @@ def save(tx: Transaction, queue: int, settings: Settings) -> None:
     before = _json_by_queue(tx).get(queue, {})
     after = {name: value for name, value in before.items() if name not in JSON_SETTINGS}
     after |= {name: settings[name] for name in JSON_SETTINGS if settings[name] != defaults()[name]}
-    tx.write("define_queue", queue=queue, **{name: settings[name] for name in _COLUMNS})
+    columns = {name: settings[name] for name in _COLUMNS}
+    tx.write("define_queue", queue=queue, pinned_settings=" ".join(settings["pinned"]) or None, **columns)
     if after != before:
         tx.write("save_queue_settings", queue=queue, settings=json_text(after))
 
@@ -64,6 +89,7 @@ def for_display(config: QueueConfig) -> Settings:
 def _combined(queue: QueueRow, stored: Settings) -> Settings:
     settings = {name: getattr(queue, name) for name in _COLUMNS}
     settings["paused"] = bool(queue.paused)
+    settings["pinned"] = pinned(queue)
     return settings | {name: stored.get(name, defaults()[name]) for name in JSON_SETTINGS}
 
 

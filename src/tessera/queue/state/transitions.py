@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from tessera.core.limits import SECOND_US
 from tessera.core.states import CANCELLED, CHILDREN, DEAD, DEPENDENCIES, DONE, INPUT, LEASED, READY, WAITING
 from tessera.queue.rows import QueueRow, TaskFacts, TaskRow
+from tessera.queue.state import lease_terms
 
 
 class NewTask(TaskFacts, frozen=True):
@@ -85,7 +86,9 @@ def leased(
     task: TaskRow, queue: QueueRow, now: int, worker: str, key_id: str | None, claim_key: str | None
 ) -> TaskRow:
     """Lease a ready task to a worker, incrementing its attempt count and fencing token."""
-    expires_at, hard_expires_at = lease_deadlines(queue, now, task.cancel_at)
+    expires_at, hard_expires_at = lease_deadlines(
+        lease_terms.of(queue, task.app_attempts), now, task.cancel_at
+    )
     return replace(
         task,
         revision=task.revision + 1,
@@ -111,7 +114,7 @@ def extended(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
     """
     assert task.expires_at is not None
     assert task.hard_expires_at is not None
-    expires_at = expiry_after_heartbeat(queue, now, task.hard_expires_at)
+    expires_at = expiry_after_heartbeat(lease_terms.of(queue, task.app_attempts), now, task.hard_expires_at)
     return replace(
         task, expires_at=expires_at if task.requirement is None else max(expires_at, task.expires_at)
     )
@@ -122,7 +125,9 @@ def renewed(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
 
     The renewal does not count as a new attempt.
     """
-    expires_at, hard_expires_at = lease_deadlines(queue, now, task.cancel_at)
+    expires_at, hard_expires_at = lease_deadlines(
+        lease_terms.of(queue, task.app_attempts), now, task.cancel_at
+    )
     return replace(
         task,
         revision=task.revision + 1,
@@ -180,9 +185,9 @@ def failed(
     factor for the backoff, from 0.5 to 1.
     """
     failures = task.failures + 1
-    if failures >= queue.max_attempts or not retry:
+    if lease_terms.is_last_attempt(queue, task) or not retry:
         return replace(_with_state(task, now, DEAD), failures=failures, last_error=error)
-    start = _if_future(now + backoff_us(queue, failures, u), now)
+    start = _if_future(now + backoff_us(lease_terms.of(queue, task.app_attempts), failures, u), now)
     return replace(
         _with_state(task, now, READY), failures=failures, last_error=error, due=start, not_before=start
     )
@@ -341,8 +346,8 @@ def dismissed(task: TaskRow, reason: str | None) -> TaskRow:
     return replace(task, revision=task.revision + 1, cancel_reason=reason)
 
 
-def unreadable(task: TaskRow, now: int, error: str) -> TaskRow:
-    """Dead-letter a ready task whose stored input is corrupt."""
+def unrunnable(task: TaskRow, now: int, error: str) -> TaskRow:
+    """Dead-letter a ready task that cannot be run."""
     return replace(_with_state(task, now, DEAD), last_error=error)
 
 

@@ -25,8 +25,8 @@ from tessera.core.runtime import Runtime
 from tessera.queue.lifecycle import leases
 from tessera.queue.limits import budgets, shared_usage
 from tessera.queue.limits.permits import Permits, StepLimits
-from tessera.queue.rows import JobRow, TaskRow
-from tessera.queue.state import tasks
+from tessera.queue.rows import JobRow, QueueRow, TaskRow
+from tessera.queue.state import lease_terms, tasks
 from tessera.queue.state.stored_jobs import tokens_in
 from tessera.queue.steps.models import (
     NewStep,
@@ -82,7 +82,7 @@ def record_costs(tx: Transaction, runtime: Runtime, caller: Caller, request: Rec
 
     charges.write(tx, returns)
     if request.hold is not None:
-        held_until = tx.now + round(queue.heartbeat_seconds * SECOND_US)
+        held_until = tx.now + _hold_us(queue, task)
         tx.save_any(
             "hold_permit", [SimpleNamespace(permit=request.hold, serial=task.serial, held_until=held_until)]
         )
@@ -117,7 +117,7 @@ class _Admissions(Struct):
             in_line=request.join_line,
             passes_late=request.pass_late,
         )
-        self.permits.append((permits, round(queue.heartbeat_seconds * SECOND_US) if request.hold else None))
+        self.permits.append((permits, _hold_us(queue, task) if request.hold else None))
         wait_seconds = permits.wait_seconds
         return StepAdmission(
             wait_seconds is None, False, wait_seconds or None, permits.suspend_after_seconds, permits.place
@@ -245,3 +245,8 @@ def _job(
         task_id=task.task_id,
         queue=task.queue,
     )
+
+
+def _hold_us(queue: QueueRow, task: TaskRow) -> int:
+    """Return how long a held permit lasts unless its worker asks again."""
+    return lease_terms.of(queue, task.app_attempts).heartbeat_seconds * SECOND_US

@@ -34,7 +34,7 @@ from tessera.data.files.models import Blob, Content
 from tessera.data.files.rows import BlobRow, UploadRow
 from tessera.queue.lifecycle import leases
 from tessera.queue.rows import TaskRow
-from tessera.queue.state import tasks, transitions
+from tessera.queue.state import lease_terms, tasks, transitions
 from tessera.queue.steps.metering import Charges
 from tessera.queue.steps.models import (
     NewStep,
@@ -169,7 +169,8 @@ class _NewSteps(msgspec.Struct):
                 with suppress(msgspec.ValidationError):  # such as the start of the wait
                     self.received.append((task.serial, msgspec.json.decode(step.detail, type=_Reception)))
                     self.marked.append((task, step))
-            if task.lapse and queue.max_crashes and step.kind != "internal" and not step.error:
+            is_progress = step.kind != "internal" and not step.error
+            if task.lapse and is_progress and lease_terms.of(queue, task.app_attempts).max_crashes:
                 self.recovered[task.serial] = task
         self.charges.add(tx, task.key_id, task, task.fencing_token, [step for step, _ in accepted])
         return StepsRecorded(existing)
