@@ -82,6 +82,20 @@ def test_by_default_only_an_agent_programs_silence_is_limited(cli, store, monkey
     assert (task.state, "printed nothing for 15 s" in (task.last_error or "")) == (state, state == "dead")
 
 
+@pytest.mark.parametrize(("settings", "limit"), [({}, None), ({"lease_seconds": 600}, 600)])
+def test_a_lease_limits_silence_if_it_was_set_even_to_its_default(store, settings, limit) -> None:
+    store.define_queue("dumps", **settings)
+    store.enqueue("dumps", "Dump")
+    worker = Worker("dumps", store.as_key(store.issue_key(queues=["dumps"]).key))
+
+    @worker.handles()
+    async def read_limit(lease, context):
+        return await program.CommandLimits(None, is_agent=False)._silence_limit(context.held_lease, 600)
+
+    report = worker.run_once()
+    assert (report.word, report.output) == ("done", limit)
+
+
 @pytest.fixture
 def short_silence(monkeypatch) -> None:
     monkeypatch.setattr(silence, "REPORT_SECONDS_MIN", 1)

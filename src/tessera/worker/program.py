@@ -347,7 +347,7 @@ class CommandLimits:
         """Return the seconds for which a command may be silent, or None if there is no limit."""
         if self._timeout is not None:
             return self._timeout
-        if lease_seconds != DEFAULT_LEASE_SECONDS:
+        if lease_seconds != DEFAULT_LEASE_SECONDS or await _is_default_lease_chosen(held):
             return lease_seconds
         return AGENT_SILENCE_SECONDS if self._is_agent else None
 
@@ -410,6 +410,16 @@ class CommandLimits:
                 page = await link.store.find_tasks(state="leased", worker=held.lease.worker, limit=PAGE_MAX)
                 self._running = {task.task_id for task in page.tasks}
         return held.lease.task_id in self._running
+
+
+async def _is_default_lease_chosen(held: HeldLease) -> bool:
+    """Return True if a person has set the queue's `lease_seconds` to its default value."""
+    with suppress(TesseraError, TimeoutError):  # the end of the next lease asks again
+        async with asyncio.timeout(QUERY_SECONDS):
+            for queue in await held.link.store.queues():
+                if queue.name == held.lease.queue:
+                    return "lease_seconds" in (queue.pinned or ())
+    return False
 
 
 def _lease_seconds(held: HeldLease) -> float:
