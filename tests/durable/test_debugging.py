@@ -149,7 +149,8 @@ def test_large_outputs_and_inner_steps(pipeline):
     pipeline.start(flow)
 
     assert again(pipeline, "outer") == [1_200_000, "inner2"]
-    assert again(pipeline, "inner") == [1_200_000, "inner3"]
+    *_, latest = (step for step in pipeline.store.steps(pipeline.task.task_id).steps if step.name == "inner")
+    assert again(pipeline, latest.key) == [1_200_000, "inner3"]
     assert pipeline.effects.count("large") == 1
 
 

@@ -101,7 +101,7 @@ class _Reader:
         )
         for name in node.members.keys() & fields.keys():
             assign(result, name, self._value(fields[name], node.members[name]))
-        set_names = getattr(result, "__pydantic_fields_set__", set())
+        set_names: set[str] = getattr(result, "__pydantic_fields_set__", set())
         for name in node.unset.keys() & set_names:
             if node.unset[name] == layout.checksum(getattr(value, name)):
                 set_names.discard(name)
