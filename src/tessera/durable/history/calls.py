@@ -41,6 +41,8 @@ class Call:
         run_state: What the calls of this run share. A timer has none.
         explicit: The key that the program chose, with its occurrence.
         item: For a call with such a key, a hash of the items of the enclosing loops.
+        is_midway: True if the code always continues with another effect for the same item.
+        follows: The `explicit` key of the branch's previous call, if that was midway.
         legacy_key: The call's key in the first journal format, if the task began in that format.
         is_cleanup: True if the caller is handling a cancellation, or `TaskCrashed`.
         handling: The exception whose handler makes the call, or has started its branch.
@@ -56,8 +58,8 @@ class Call:
 
     branch: Branch
     run_state: RunState
-    ordinal = explicit = item = legacy_key = abandons = ""
-    is_cleanup = False
+    ordinal = explicit = item = follows = legacy_key = abandons = ""
+    is_cleanup = is_midway = False
     handling: BaseException | None = None
     passing: BaseException | None = None
     cancellation: BaseException | None = None
@@ -118,6 +120,8 @@ class Call:
         identity = Identity(
             key, self.kind, *place, self.explicit, outer, self.group, self.inputs.exact, None, self.labels
         )
+        identity.is_midway = self.is_midway
+        identity.follows = self.follows
         if self.item or self.concealed:
             identity.item = self.stored_item
             identity.concealed = self.concealed or None

@@ -45,6 +45,8 @@ class Identity(Struct, omit_defaults=True, gc=False):
         item: For a call with an explicit key, a hash of the items of the enclosing loops.
         concealed: Hashes of the inputs that contain an environment's secret, with its name in its place.
         salt: The salt of those two, if the call has either.
+        is_midway: The code always continues with another effect, before its loop's next item or its end.
+        follows: The `explicit` key of the branch's previous call, if that was midway.
     """
 
     key: str
@@ -61,6 +63,8 @@ class Identity(Struct, omit_defaults=True, gc=False):
     item: str = ""
     concealed: dict[str, str] | None = None
     salt: str = ""
+    is_midway: bool = False
+    follows: str = ""
 
 
 class Event(Struct, tag=str.lower, omit_defaults=True, gc=False):

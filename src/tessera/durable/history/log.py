@@ -63,6 +63,11 @@ class Record:
         return self.start or self.end
 
     @property
+    def is_discarded(self) -> bool:
+        """True if a retry from the failure has forgotten the call."""
+        return self.identity.group == _DISCARDED
+
+    @property
     def index(self) -> int:
         """The position of the call's earliest entry, or -1 if it has none."""
         first = self.start or self.end

@@ -48,6 +48,7 @@ class Replay:
         self._outer = outer
         self._live_labels = live_labels
         records = sorted(history.inside(outer), key=lambda record: record.index)
+        self._earlier = records
         self._missing = deque(record for record in records if record.first)
         self.unclaimed = {record: None for record in self._missing if record.identity.kind != "timer"}
         self.delivered = -1
@@ -260,6 +261,10 @@ class Replay:
     def is_in_place(self, record: Record) -> bool:
         """Return True if this run has made a recorded call at its original position."""
         return self._claimed.get(record) == record.identity.ordinal
+
+    def left_out(self) -> set[Record]:
+        """Return the calls of earlier runs that this run has not made, including those that have failed."""
+        return {record for record in self._earlier if record not in self._claimed}
 
     def is_unreached(self, label: str) -> bool:
         """Return True if a call with `label` has an entry, and this run has not made it."""

@@ -33,6 +33,7 @@ _AWAIT: Final = (
     "CLEANUP_THROW", "END_SEND", "LOAD_COMMON_CONSTANT", "PUSH_NULL",
 )  # fmt: skip
 _CONTEXT_METHODS: Final = ("step", "sleep", "approval", "receive", "call", "map", "enqueue")
+_EFFECT_METHODS: Final = ("step", "approval", "call", "map", "enqueue")
 _EFFECTS: Final = ("CALL", "STORE_ATTR", "STORE_SUBSCR", "STORE_GLOBAL", "DELETE_ATTR", "DELETE_SUBSCR")
 _TARGETS: Final = ("STORE_", "UNPACK_")
 
@@ -108,6 +109,18 @@ def is_next_item(error: BaseException) -> bool:
     )
 
 
+def is_midway(frames: list[FrameType]) -> bool:
+    """Return True if another effect must follow this call before a loop's next item, or the branch's end.
+
+    `frames` are innermost first.
+    """
+    for frame in frames:
+        is_followed = read_code(frame.f_code).is_followed(frame.f_lasti)
+        if is_followed is not None:
+            return is_followed
+    return False
+
+
 def stack() -> Iterator[FrameType]:
     """Yield the frames of the calling code, innermost first."""
     frame: FrameType | None = sys._getframe(1)
@@ -146,6 +159,7 @@ class Code:
         self.guards = lru_cache(self._guards)
         self._in_handler = lru_cache(self._find_in_handler)
         self.loops = lru_cache(self._loops)
+        self.is_followed = lru_cache(self._is_followed)
         nested = (
             read_code(constant).assigned & {*constant.co_freevars}
             for constant in code.co_consts
@@ -231,6 +245,22 @@ class Code:
                 loops.append(variables)
         return loops
 
+    def _is_followed(self, offset: int) -> bool | None:
+        """Return True if every path from a call leads to an effect, or None if one returns first.
+
+        Return False if one reaches the next round of a loop first.
+        """
+        instructions = self._instructions
+        start = self._index(offset)
+        effects = {index for index, each in enumerate(instructions) if _loads_effect(each)}
+        reached = _reachable(start, self._next, effects)
+        following = {successor for index in (start, *reached) for successor in self._next[index]}
+        if min(following, default=start) < start:
+            return False
+        if any(instructions[index].opname in _RETURNS for index in reached):
+            return None
+        return bool(following & effects)
+
     def _ends(self, offset: int) -> list[tuple[dis.Instruction, dis.Instruction]]:
         """Return the last two instructions of each path out of the current handler or function."""
         instructions = self._instructions
@@ -303,6 +333,12 @@ def _has_effect(statement: list[dis.Instruction], contexts: Container[str]) -> b
         and not is_step
         and any(instruction.opname.startswith(_EFFECTS) for instruction in statement)
     )
+
+
+def _loads_effect(instruction: dis.Instruction) -> bool:
+    """Return True if an instruction begins the call of a method such as `step`."""
+    is_method = instruction.opname == "LOAD_METHOD" or "NULL|self" in instruction.argrepr
+    return is_method and instruction.argval in _EFFECT_METHODS
 
 
 def _variables(instruction: dis.Instruction) -> tuple[str, ...]:

@@ -78,12 +78,15 @@ class Dispatcher:
 
     async def preload(self) -> None:
         """Load the history, if there is one, before the function starts."""
-        entries = await self.execution.journal.read(self.execution.worker.store)
-        if self.execution.journal.scope or self.execution.policy.is_dry_run:
+        execution = self.execution
+        entries = await execution.journal.read(execution.worker.store)
+        if execution.journal.scope or execution.policy.is_dry_run:
             await self._load(entries)
+        if execution.is_open and execution.held.lease.attempts == 1 and not execution.policy.is_dry_run:
+            await self.waits.cancel_revived()
 
     async def open(self) -> None:
-        """Create the history at the function's first call, or load the one that a requeue has copied."""
+        """Create the history at the function's first call, or load the one that a rerun has copied."""
         execution = self.execution
         history = self.execution.history
         async with self._opening:
@@ -150,6 +153,9 @@ class Dispatcher:
             call.run_state = self.reader.run
             call.branch = branch = outer.branch if outer else self._branch()
             call.ordinal = branch.next_call()
+            if outer is None:
+                call.is_midway = control_flow.is_midway(self.reader.frames())
+                call.follows = branch.latest.explicit if branch.latest and branch.latest.is_midway else ""
             branch.latest = call
             call.after = execution.replay.delivered if execution.is_open else -1
             call.seen = branch.observe()

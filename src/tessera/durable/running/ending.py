@@ -51,6 +51,7 @@ from tessera.durable.history.entries import (
 )
 from tessera.durable.history.log import STOP_PREFIX, History, Record
 from tessera.durable.inputs.display import both_values
+from tessera.durable.running import dropped_work
 from tessera.durable.running.dispatch import Dispatcher
 from tessera.durable.running.execution import EFFECTS, Execution
 from tessera.durable.running.interception import interceptor
@@ -112,7 +113,9 @@ async def finish(calls: Dispatcher) -> tuple[Any, BaseException | None]:
             difference = await _describe_change(execution, *execution.mismatch, changed.difference)
             execution.explain_change(changed, difference)
     if execution.policy.is_dry_run:
-        return None, execution.interruption or _unexpected_error(execution) or EndOfHistory()
+        dropped = None if calls.waits.is_suspending else dropped_work.stop(execution)
+        problem = execution.interruption or _unexpected_error(execution) or dropped
+        return None, problem or EndOfHistory()
     if calls.assumed_patches or isinstance(execution.result, ContinueAsNew):
         await calls.open()
     result, error = await _conclude(calls)
@@ -186,6 +189,8 @@ async def _conclude(calls: Dispatcher) -> tuple[Any, BaseException | None]:
         return await _fail(calls, error)
     if execution.history.cancellation:
         return CLEANED_UP, None
+    if stop := dropped_work.stop(execution):
+        return await _stop(calls, stop)
     if isinstance(execution.result, ContinueAsNew):
         await _continue(calls, execution.result)
         return AGAIN, None

@@ -264,7 +264,9 @@ def run_sync(function: Callable[[SyncTaskContext], Any], worker: Context, policy
 
 
 def _may_have_history(worker: Context, policy: Policy) -> bool:
-    return worker.lease.attempts > 1 or worker.lease.task_id.startswith(CLEANUP_PREFIX) or policy.is_dry_run
+    lease = worker.lease
+    is_continued = lease.attempts > 1 or lease.is_requeued is True or lease.task_id.startswith(CLEANUP_PREFIX)
+    return is_continued or policy.is_dry_run
 
 
 async def _run_on_loop(function: Callable[[TaskContext], Awaitable[Any]], calls: Dispatcher) -> None:

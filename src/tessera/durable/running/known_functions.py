@@ -160,6 +160,27 @@ def check_loops() -> bool:
     return found == [[[0, "a"]], [["first"]], [["b"]], []]
 
 
+def check_following_steps() -> bool:
+    """Determine whether another step follows a call, in a loop and after it."""
+    found = []
+
+    class Context:
+        async def step(self) -> None:
+            found.append(control_flow.is_midway([sys._getframe(1)]))
+
+    async def use(context: Context) -> None:
+        for _ in "a":
+            await context.step()
+            await context.step()
+        await context.step()
+        await context.step()
+        if found:
+            await context.step()
+
+    _run(use(Context()))
+    return found == [True, False, True, False, False]
+
+
 def check_variables() -> bool:
     """Find a function's parameters, and the variables that it and its nested functions assign."""
 
