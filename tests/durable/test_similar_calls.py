@@ -290,6 +290,31 @@ def test_the_id_of_a_retried_task_is_not_a_change(pipeline):
     assert (pipeline.task.state, pipeline.effects) == ("done", ["mark", "a", "a", "b", "b"])
 
 
+@pytest.mark.parametrize("how", ["retry", "rerun", "continued"])
+def test_a_later_step_finds_what_was_saved_under_the_tasks_id(pipeline, how):
+    def count(task_id):
+        pipeline.effect("count")
+        return pipeline.effects.count(task_id)
+
+    def flow(context, is_saved: bool = False):
+        task_id = context.task_id
+        if not is_saved:
+            context.step("save", pipeline.effect, task_id)
+            if how == "continued":
+                context.continue_as_new(is_saved=True)
+        return [task_id, context.options(retries=0).step("count", count, task_id)]
+
+    pipeline.failures["count"] = 1
+    first_id = pipeline.start(flow).task_id
+    if how == "rerun":
+        pipeline.handle = pipeline.handle.rerun("count")
+    else:
+        pipeline.handle.retry()
+
+    assert pipeline.run().task_id != first_id
+    assert pipeline.result == [first_id, 1]
+
+
 def test_the_id_of_a_task_that_runs_again_from_a_step_is_not_a_change(pipeline):
     def flow(context):
         context.step("mark", len, context.task_id)

@@ -317,7 +317,7 @@ async def _fail_until_retried(error: TaskFailed) -> None:
     context = _context()
 
     def give_up(_: str, failed_task: str) -> None:
-        if context.task_id == failed_task:
+        if context.lease.task_id == failed_task:
             raise error
 
     # Histories record the names of these functions and of the variables that they capture, so keep them.
@@ -327,7 +327,7 @@ async def _fail_until_retried(error: TaskFailed) -> None:
 
 
 def _task_id(_: str) -> str:
-    return _context().task_id
+    return _context().lease.task_id
 
 
 def _context() -> TaskContext:

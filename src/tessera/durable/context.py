@@ -150,9 +150,11 @@ class BaseContext:
 
     @property
     def task_id(self) -> str:
-        """The id of the running task, or of the original one during a clean-up. A requeue changes it."""
-        cancellation = self._execution.history.cancellation
-        return self.lease.task_id if cancellation is None else cancellation.output["task_id"]
+        """The task's id. A retry, a rerun or a clean-up that keeps its recorded steps also keeps this id.
+
+        `lease.task_id` is the id of the task that is running now.
+        """
+        return self._calls.task_id()
 
     @property
     def labels(self) -> dict[str, str]:

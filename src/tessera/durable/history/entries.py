@@ -227,12 +227,16 @@ class Cancelled(Event):
 
 
 class Continued(Event):
-    """The history starts again. The output has the function's new arguments, and `layout` the rest."""
+    """The history starts again. The output has the function's new arguments, and `layout` the rest.
+
+    `first_id` is the id of the task that began the first history.
+    """
 
     scope: str
     generation: int
     received: dict[str, int] = {}
     layout: str | None = None
+    first_id: str = ""
 
 
 class Emitted(Event):

@@ -77,6 +77,8 @@ class Journal:
     Attributes:
         scope: The history's random id, from which idempotency keys and children's ids derive. It is empty
             until the history exists, and a requeue that keeps the steps also keeps it.
+        first_id: The id of the task that began the history. It is empty until the history exists, and if
+            version 0.9 or an earlier one began it.
         is_legacy: True if the task began in the first journal format.
         stored: The keys of the rows that were loaded.
         notes: The loaded rows that have no event.
@@ -91,7 +93,7 @@ class Journal:
         self._start = start
         self._charge: Callable[[list[Row]], None] | None = None
         self._announcements: list[str] = []  # the keys of the `Emitted` rows that may not be durable
-        self.scope = self.barrier = ""
+        self.scope = self.first_id = self.barrier = ""
         self.is_legacy = self._is_inherited = False
         self.stored: set[str] = set()
         self.notes: list[models.Step] = []
@@ -112,10 +114,12 @@ class Journal:
     async def create(self, store: Tessera) -> list[Entry]:
         """Start the history. Return its entries if it exists already, as it does after a requeue."""
         scope = self._held.link.runtime.new_id("")
-        rows: list[Row] = [{"key": SCOPE, "name": SCOPE, "kind": "internal", "output": scope}, _FORMAT_ROW]
-        existing = (await self._send(rows)).existing
+        detail = {"first_id": self._task_id}
+        first_row = {"key": SCOPE, "name": SCOPE, "kind": "internal", "output": scope, "detail": detail}
+        existing = (await self._send([first_row, _FORMAT_ROW])).existing
         if SCOPE not in existing:
             self.scope = scope
+            self.first_id = self._task_id
             return []
         if FORMAT not in existing:
             await self._send([_UPGRADE_ROW])
@@ -140,6 +144,7 @@ class Journal:
         entries += loaded
         scopes = [item.event.scope for item in entries if isinstance(item.event, _NEW_SCOPE)]
         self.scope = scopes[-1] if scopes else self.scope
+        self.first_id = _first_id(rows, entries)
         return entries
 
     async def former_ids(self, entries: list[Entry]) -> list[tuple[str, str]]:
@@ -345,6 +350,14 @@ class Journal:
         for row in rows:
             self.unsent.pop(row["key"], None)
         self._held.checkpoint_saved()
+
+
+def _first_id(rows: Iterable[models.Step], entries: Iterable[Entry]) -> str:
+    """Return the id of the task that began a history, or "" if that was not recorded."""
+    for row in rows:
+        if row.key == SCOPE and isinstance(row.detail, dict):
+            return str(row.detail.get("first_id", ""))
+    return next((entry.event.first_id for entry in entries if isinstance(entry.event, Continued)), "")
 
 
 def _costs(rows: Iterable[Row]) -> list[Row]:

@@ -405,8 +405,7 @@ def _options_digest(request: ModelRequestParams) -> str:
 def new_id(context: TaskContext, name: str) -> str:
     """Generate an id, such as for an agent run, that is the same on every replay of the task function.
 
-    Call this only from sequential code, because the id depends on the order of calls. A requeued task gets
-    different ids.
+    Call this only from sequential code, because the id depends on the order of calls.
     """
     outer = running_step.get()
     key = context._calls.keys.next("id", name, outer and outer.key, group_key.get())

@@ -52,6 +52,7 @@ class Dispatcher:
         self.schedulers: dict[asyncio.AbstractEventLoop, Scheduler] = {}
         self.keys = journal.LegacyKeys()
         self.assumed_patches: set[str] = set()  # decided before the history was open
+        self._assumed_id = ""  # given to the function before the history was open
         self.unfinished: list[Call] = []  # what an async function was awaiting when its run ended
         self._function = execution.policy.function or function
         if execution.policy.takes_context:  # most other functions have no steps
@@ -95,11 +96,23 @@ class Dispatcher:
             await self._load(await execution.journal.create(execution.worker.store))
             await self.waits.cancel_revived()
             is_patched = history.entries and self.assumed_patches
-            if execution.journal.is_legacy or history.continuation or history.cancellation or is_patched:
+            has_other_id = self._assumed_id and self._assumed_id != self.task_id()
+            is_misled = is_patched or has_other_id
+            if execution.journal.is_legacy or history.continuation or history.cancellation or is_misled:
                 execution.start_over()  # the function should have started differently
                 return
             for name in self.assumed_patches:
                 history.append(Patched(name, applies=True))
+
+    def task_id(self) -> str:
+        """Return the id under which the recorded steps have run."""
+        execution = self.execution
+        own_id = execution.held.lease.task_id
+        if not execution.is_open:
+            self._assumed_id = own_id
+            return own_id
+        cancellation = execution.history.cancellation
+        return execution.journal.first_id or (cancellation.output["task_id"] if cancellation else own_id)
 
     def patched(self, name: str) -> bool:
         """Return False if earlier code has got past this point, and record the decision."""

@@ -407,7 +407,8 @@ async def _continue(calls: Dispatcher, request: ContinueAsNew) -> None:
     if calls.waits.has_changes:
         await calls.waits.update()
     generation = history.generation + 1
-    event = Continued(digest(journal.scope, generation), generation, history.received, request.layout)
+    scope = digest(journal.scope, generation)
+    event = Continued(scope, generation, history.received, request.layout, journal.first_id)
     history.append(event, output=request.brief, key=f"{CONTINUED}{generation:012}")
 
 
