@@ -166,7 +166,7 @@ class Lifetimes:
         """Return what the application's code can reach through a function, container or object."""
         kind: Any = type(value)
         if kind is FunctionType and is_own_module(value.__module__, self.package):
-            used = _globals_of(value.__code__)
+            used = globals_of(value.__code__)
             cells = cells_of(value)
             scope = value.__globals__
             named = [(name, scope[name]) for name in used if name in scope]
@@ -188,12 +188,9 @@ class Lifetimes:
 
 
 @lru_cache(maxsize=1024)
-def _globals_of(code: CodeType) -> tuple[str, ...]:
+def globals_of(code: CodeType) -> tuple[str, ...]:
     """Return the globals and attributes that a function and its nested functions use, in order of use."""
     nested = (
-        name
-        for constant in code.co_consts
-        if isinstance(constant, CodeType)
-        for name in _globals_of(constant)
+        name for constant in code.co_consts if isinstance(constant, CodeType) for name in globals_of(constant)
     )
     return tuple(dict.fromkeys((*code.co_names, *nested)))

@@ -16,7 +16,7 @@ from tessera.durable.running.execution import Execution
 from tessera.durable.running.replay_checks import run_again
 from tessera.durable.transactions.postgres import Listener
 from tessera.durable.transactions.tracker import Watch
-from tessera.worker import Failed, django_db
+from tessera.worker import Failed
 
 _ADVICE: Final = "Commit inside the step, and open no transaction around it"
 _UNCOMMITTED: Final = (
@@ -37,12 +37,12 @@ class StepWrites:
         self._writers: list[Call] = []
 
     @staticmethod
-    def of(execution: Execution, step: Call, *, is_async: bool) -> StepWrites | None:
+    def of(execution: Execution, step: Call, function: object, *, is_async: bool) -> StepWrites | None:
         """Return the watcher for a step that is about to run, or None if it has no connection to watch."""
         inputs = step.inputs.watched.values()
-        if not (any(snapshot.objects for snapshot in inputs) or django_db.is_in_use()):
-            return None
-        watches = execution.transactions.watches(inputs, step.run_state.lifetimes, is_async=is_async)
+        watches = execution.transactions.watches(
+            function, inputs, step.run_state.lifetimes, is_async=is_async
+        )
         return StepWrites(execution, step, watches) if watches else None
 
     def start(self) -> None:

@@ -191,7 +191,7 @@ class StepCall(Call):
         self.cancellations = task.cancelling()
         value = None
         error = None
-        writes = self._writes = StepWrites.of(self._execution, self, is_async=True)
+        writes = self._writes = StepWrites.of(self._execution, self, self._function.func, is_async=True)
         with _InsideStep(self._execution, self, scheduler, task):
             try:
                 if writes:
@@ -243,7 +243,7 @@ class StepCall(Call):
         value = None
         error = None
         replay_checks.watch_changes(self._execution, self, self._changes)
-        writes = self._writes = StepWrites.of(execution, self, is_async=False)
+        writes = self._writes = StepWrites.of(execution, self, self._function.func, is_async=False)
         try:
             if writes:
                 writes.start()

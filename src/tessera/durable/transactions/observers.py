@@ -75,17 +75,29 @@ class Observer:
         """Undo what `start` has set up."""
 
 
-def connections_in(inputs: Iterable[Snapshot], package: str) -> Iterator[object]:
-    """Yield the connections and sessions among a step's inputs. `package` is that of the application."""
+def candidates_in(inputs: Iterable[Snapshot], package: str) -> Iterator[object]:
+    """Yield the connections, sessions and cursors among a step's inputs. `package` is the application's."""
     for snapshot in inputs:
         for value in snapshot.objects:
-            is_unread = id(value) not in snapshot.before and is_own_module(type(value).__module__, package)
-            for candidate in (value, *attributes_of(value).values()) if is_unread else (value,):
-                name = _known_name(candidate)
-                if name in _HOLDERS:
-                    yield _HOLDERS[name](candidate)
-                elif name and not name.startswith("django."):
-                    yield candidate
+            yield from filter(is_known, [value] if id(value) in snapshot.before else parts_of(value, package))
+
+
+def parts_of(value: object, package: str) -> list[object]:
+    """Return an object, with its attributes if it is of one of the application's classes."""
+    is_own = is_own_module(type(value).__module__, package)
+    return [value, *attributes_of(value).values()] if is_own else [value]
+
+
+def is_known(value: object) -> bool:
+    """Return True for a connection, a session or a cursor. Django's are found in another way."""
+    name = _known_name(value)
+    return bool(name) and not name.startswith("django.")
+
+
+def connection_of(candidate: object) -> object:
+    """Return the connection or session that an object is or holds."""
+    holder = _HOLDERS.get(_known_name(candidate))
+    return holder(candidate) if holder else candidate
 
 
 def observer_of(connection: object) -> Observer:

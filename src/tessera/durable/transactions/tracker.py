@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sys
 import threading
-from collections.abc import Coroutine, Iterable, Iterator
+from collections.abc import Collection, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from importlib import import_module
 from typing import Any, Final, TypeVar, cast
@@ -19,7 +19,8 @@ from tessera.durable.inputs.objects import Lifetimes
 from tessera.durable.inputs.snapshot import Snapshot
 from tessera.durable.running.interception import interceptor
 from tessera.durable.transactions import postgres
-from tessera.durable.transactions.observers import connections_in, observer_of
+from tessera.durable.transactions.global_connections import GlobalConnections
+from tessera.durable.transactions.observers import candidates_in, connection_of, observer_of
 from tessera.durable.transactions.postgres import Listener
 from tessera.worker import django_db
 from tessera.worker.reports import log
@@ -33,14 +34,22 @@ class Transactions:
     def __init__(self) -> None:
         self._outside = _module("django").depths() if django_db.is_in_use() else {}
         self._in_test: dict[int, tuple[object, bool]] = {}  # by id: True if a test's transaction is around it
+        self._globals = GlobalConnections()
         add_listeners()
 
-    def watches(self, inputs: Iterable[Snapshot], lifetimes: Lifetimes, *, is_async: bool) -> list[Watch]:
-        """Return the watches of the connections that a step with these inputs may write to."""
+    def watches(
+        self, function: object, inputs: Collection[Snapshot], lifetimes: Lifetimes, *, is_async: bool
+    ) -> list[Watch]:
+        """Return the watches of the connections that a step with this function and inputs may write to."""
         django_connections = _module("django").in_transaction(self._outside) if django_db.is_in_use() else []
         watches = dict.fromkeys(map(Watch.of, django_connections))
+        candidates: list[object] = []
         with suppress(Exception):  # looking at an arbitrary object can raise anything
-            for connection in connections_in(inputs, lifetimes.package):
+            candidates += candidates_in(inputs, lifetimes.package)
+            candidates += self._globals.candidates(function, lifetimes.package)
+        for candidate in candidates:
+            with suppress(Exception):  # it may be closed
+                connection = connection_of(candidate)
                 watch = Watch.of(connection)
                 if not (interceptor.get() and self._is_wrapped(connection, watch, lifetimes)):
                     watches[watch] = None
