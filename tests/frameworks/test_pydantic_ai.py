@@ -15,6 +15,7 @@ from pydantic_ai import (
     ModelRetry,
     RequestUsage,
     RunContext,
+    TextOutput,
     TextPart,
     Tool,
     ToolCallPart,
@@ -505,6 +506,36 @@ def test_the_model_sees_the_field_aliases_of_a_tool_result(task):
     task.start(flow)
 
     assert task.output == run_sync(agent, "go") == '{"orderId":7}'
+
+
+@pytest.mark.parametrize("as_text", [False, True])
+@pytest.mark.parametrize("rejection", [ModelRetry, Cart.model_validate_json])
+def test_an_output_function_runs_once_for_each_output(task, as_text, rejection):
+    def send(context: RunContext[Cart], text: str) -> Cart:
+        task.log(text)
+        if text == "rude":
+            raise rejection("be polite")
+        context.deps.items.append(text)
+        return Cart(items=["sent"])
+
+    def respond(messages, info):
+        text = "polite" if "be polite" in str(messages) else "rude"
+        return ModelResponse([TextPart(text) if as_text else ToolCallPart("final_result", {"text": text})])
+
+    output_type = TextOutput(send) if as_text else send
+    capabilities = [TesseraDurability()]
+    agent = Agent(FunctionModel(respond), name="mailer", output_type=output_type, capabilities=capabilities)
+
+    async def flow(context):
+        outbox = Cart()
+        result = await agent.run("go", deps=outbox)
+        await context.approval("Close?")
+        return [result.output.items, outbox.items]
+
+    task.start(flow)
+    task.answer()
+
+    assert (task.output, task.calls) == ([["sent"], ["polite"]], {"rude": 1, "polite": 1})
 
 
 def test_a_step_in_an_output_function_runs_once(task):

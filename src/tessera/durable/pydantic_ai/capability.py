@@ -24,7 +24,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from typing import Any, Final, Literal
 
-from pydantic import TypeAdapter
+from pydantic import TypeAdapter, ValidationError
 from pydantic_ai import (
     AgentRunResult,
     ApprovalRequired,
@@ -32,12 +32,13 @@ from pydantic_ai import (
     DeferredToolResults,
     ModelRequest,
     ModelResponse,
+    ModelRetry,
     RetryPromptPart,
     RunContext,
     ToolCallPart,
     ToolReturnPart,
 )
-from pydantic_ai.capabilities import WrapRunHandler
+from pydantic_ai.capabilities import WrapOutputProcessHandler, WrapRunHandler
 from pydantic_ai.durable_exec import (
     JSON_CODEC,
     BaseDurabilityCapability,
@@ -59,6 +60,8 @@ from pydantic_ai.durable_exec import (
     record_durable_unit,
     replay_scope,
 )
+from pydantic_ai.exceptions import ToolRetryError
+from pydantic_ai.output import OutputContext
 from pydantic_ai.tools import AgentDepsT
 
 from tessera.core.limits import REASON_BYTES_MAX
@@ -72,6 +75,7 @@ from tessera.durable.options import StepOptions
 from tessera.durable.running.execution import Execution
 from tessera.durable.running.replay_checks import run_again
 from tessera.durable.running.steps import StepCall
+from tessera.durable.stored.exceptions import describe_error, rebuild_error
 from tessera.durable.validation.values import fingerprint
 from tessera.worker.outcomes import Failed
 
@@ -82,6 +86,7 @@ _NO_CONFIG: Final = RoleBasedOperationConfig(model=None, event=None, capability=
 _body: ContextVar[Callable[[], Awaitable[object]]] = ContextVar("tessera_operation_body")
 _VOLATILE_FIELDS: Final = {"timestamp", "run_id", "conversation_id", "record_id", "enqueue_id"}
 _TRANSPORT_SETTINGS: Final = {"timeout", "extra_headers"}
+_OUTPUT_PATCH: Final = "tessera: record output functions"  # version 0.9 ran them outside steps
 _ToolCall = ToolsetCallToolParams | DynamicToolsetCallToolParams
 
 
@@ -108,7 +113,7 @@ class _Codec:
 
 
 class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
-    """Records an agent's model requests and tool calls as steps, so that a crash does not repeat them.
+    """Records an agent's model requests, tool calls and output functions as steps, so that none repeats.
 
     Inside a task function, a tool that requires approval makes the task wait until a person answers. Outside
     a task, the capability has no effect. The agent needs a `name`.
@@ -174,6 +179,31 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
             with replay_scope():
                 return await super().wrap_run(ctx, handler=handler)
 
+    async def wrap_output_process(
+        self,
+        ctx: RunContext[AgentDepsT],
+        *,
+        output_context: OutputContext,
+        output: Any,
+        handler: WrapOutputProcessHandler,
+    ) -> Any:
+        """Run an output function as a step, like a tool, because it may have effects too."""
+        is_final_call = output_context.has_function and not ctx.partial_output
+        is_recordable = self.in_durable_context and not self.in_durable_unit
+        if not (is_final_call and is_recordable and _task_context().patched(_OUTPUT_PATCH)):
+            return await handler(output)
+        operation = partial(_operation, fingerprint(_stable_parts(ctx))[0])
+        name = f"{self.name}: output"
+        token = _body.set(partial(_process_output, handler, output))
+        try:
+            step = StepCall(_task_context()._calls, name, operation, StepOptions(), state=_state_of(ctx))
+            outcome = await step.run()
+        finally:
+            _body.reset(token)
+        if "rejection" in outcome:
+            raise rebuild_error(outcome["rejection"])
+        return outcome["result"]
+
     async def durable_sleep(self, seconds: float) -> None:
         """Sleep without holding a worker, such as while polling an LLM provider for a batch result."""
         await (asyncio.sleep(seconds) if self.in_durable_unit else _task_context().sleep(seconds))
@@ -189,6 +219,14 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
             with _labelled(_tool_call_label("asked", ctx.run_step, call.tool_call_id)):
                 approvals[call.tool_call_id] = await _task_context().approval(_question(self.name, call))
         return requests.build_results(approvals=approvals)
+
+
+async def _process_output(handler: WrapOutputProcessHandler, output: Any) -> dict[str, Any]:
+    """Call an output function. A request for another output is its result, and not a failure to retry."""
+    try:
+        return {"result": await handler(output)}
+    except (ModelRetry, ToolRetryError, ValidationError) as rejection:
+        return {"rejection": describe_error(rejection)}
 
 
 def _question(agent_name: str, call: ToolCallPart) -> str:
@@ -284,9 +322,7 @@ class StepBackend(JournalCallableOperationBackend[None]):
         name = self._step_name(operation_id, name, parameters)
         operation = partial(_operation, _identify(parameters, cache_key[1:]))
         agent_run = getattr(parameters, "ctx", None)  # what a tool receives
-        state = (
-            {"the `deps` object": agent_run.deps, "the `usage` object": agent_run.usage} if agent_run else {}
-        )
+        state = _state_of(agent_run) if agent_run else {}
         token = _body.set(run)
         try:
             with _labelled(*_check_before_step(context, parameters)):
@@ -311,6 +347,11 @@ class StepBackend(JournalCallableOperationBackend[None]):
             case ToolsetCallToolId():
                 return f"{self._agent}: tool {parameters.name}"
         return f"{self._agent}: {name.removeprefix(f'{self._agent}__')}"
+
+
+def _state_of(run: RunContext[Any]) -> dict[str, object]:
+    """Return what a tool or an output function may change, by label."""
+    return {"the `deps` object": run.deps, "the `usage` object": run.usage}
 
 
 def _handle_change(execution: Execution, step: StepCall) -> None:
