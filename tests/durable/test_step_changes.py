@@ -103,6 +103,37 @@ def test_a_change_that_cannot_be_stored_stops_the_replay(pipeline):
     assert pipeline.retry("rerun").state == "done"
 
 
+@pytest.mark.parametrize("is_wrapped", [False, True])
+def test_a_later_step_gets_the_settings_of_a_client_but_no_credential_is_stored(pipeline, is_wrapped):
+    def echo(request):
+        return httpx.Response(
+            200, json=[str(request.url), *map(request.headers.get, ["X-Account", "Accept"])]
+        )
+
+    def flow(context):
+        def choose(held):
+            client = held.client if is_wrapped else held
+            client.headers.update({"X-Account": "acme", "Authorization": "Basic c2VzYW1l"})
+            del client.headers["Accept"]
+            client.params = {"tag": ["a", "b"], "api_key": "c2VzYW1l"}
+            client.base_url = "http://127.0.0.1/acme/"
+
+        def fetch(held):
+            return (held.client if is_wrapped else held).get("orders").json()
+
+        with httpx.Client(transport=httpx.MockTransport(echo)) as client:
+            held = SimpleNamespace(client=client) if is_wrapped else client
+            context.step("choose", choose, held)
+            context.sleep(1)
+            return context.step("fetch", fetch, held)
+
+    pipeline.start(flow)
+    pipeline.run(1)
+
+    assert pipeline.result == ["http://127.0.0.1/acme/orders?tag=a&tag=b", "acme", None]
+    assert "c2VzYW1l" not in str(pipeline.store.steps(pipeline.task.task_id))
+
+
 def test_the_bookkeeping_of_a_client_is_no_change(pipeline, caplog):
     def flow(context):
         def fetch():

@@ -95,6 +95,7 @@ class Outcome(CallEvent, kw_only=True):
         transaction: Set by version 0.8 if a step had left a write to the application's database uncommitted.
         lost: The inputs with a change that a replay cannot repeat, and the states that show it, if any do.
         positions: The inputs that are streams, and how far the step has read them.
+        settings: The inputs whose HTTP clients the step has configured; see `inputs/http_clients.py`.
         origins: See `ObjectStates`.
         is_overlapped: The step's changes may include those of a step that was still running.
         secrets: The environment variables that the output or the changes name, each with its fingerprint.
@@ -107,6 +108,7 @@ class Outcome(CallEvent, kw_only=True):
     origins: dict[str, str] | None = None
     is_overlapped: bool = False
     secrets: dict[str, str] | None = None
+    settings: dict[str, list[dict[str, str | None]]] | None = None
 
 
 class Retried(Outcome):

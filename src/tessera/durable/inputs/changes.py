@@ -19,7 +19,7 @@ from typing import Any, Final
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.durable.history.calls import THREAD, Branch
 from tessera.durable.history.entries import End, Entry
-from tessera.durable.inputs import patches
+from tessera.durable.inputs import http_clients, patches
 from tessera.durable.inputs.comparison import Inputs, RunState, phrase
 from tessera.durable.inputs.objects import Lifetimes, changing_globals
 from tessera.durable.inputs.snapshot import Snapshot, hash_of
@@ -53,6 +53,7 @@ class Changes:
         self._uses: dict[str, Use] = {}
         self._library_states: dict[str, list[str | None]] = {}
         self._positions: dict[str, int | str | None] = {}
+        self._settings: dict[str, list[http_clients.Settings]] = {}
         self._in_thread = False
         self._turns_at_start = 0
 
@@ -89,6 +90,7 @@ class Changes:
             self._library_states[label] = [state_of(each, lifetimes) for each in snapshot.unread]
             if snapshot.unread:
                 self._positions[label] = _position(snapshot.value)
+                self._settings[label] = http_clients.settings_of(snapshot.unread)
             if _is_used_up(snapshot):
                 self._lose(label)
 
@@ -156,6 +158,10 @@ class Changes:
                 self._lose(label)
             elif position is not None and position != start:
                 event.positions = (event.positions or {}) | {label: position}
+        for label, earlier in self._settings.items():
+            settings = http_clients.changes(self._watched[label].unread, earlier)
+            if any(settings):
+                event.settings = (event.settings or {}) | {label: settings}
         event.lost = dict(self.lost) or None
         event.origins = origins or None
         event.is_overlapped = self._is_overlapped
@@ -200,6 +206,9 @@ class Changes:
         for label, position in (event.positions or {}).items():
             if label in self._watched and isinstance(_position(stream := self._watched[label].value), int):
                 stream.seek(position)
+        for label, settings in (event.settings or {}).items():
+            if label in self._watched:
+                http_clients.apply(self._watched[label].unread, settings)
         recorded = event.changes
         if not isinstance(recorded, list):
             return recorded and f"its inputs ({recorded})"

@@ -95,7 +95,7 @@ def repeat_changes(execution: Execution, step: Call, changes: Changes, entry: En
     """Repeat the changes. Return False if an operator has decided that the step must run again instead."""
     event = entry.event
     assert isinstance(event, End)
-    if not (event.changes or event.lost or event.positions):
+    if not (event.changes or event.lost or event.positions or event.settings):
         return True
     decisions = execution.history.decisions.by_cause
     causes = {label: cause_of(step.name, label) for label in event.lost or ()}
