@@ -123,11 +123,11 @@ def test_cost_of_a_failed_run_is_recorded(cli, store, enqueue) -> None:
     """
     store.define_queue("q", max_attempts=2)
     task_id = enqueue()
-    failed = {**CLAUDE, "is_error": True, "result": "Credit balance is too low"}
+    failed = {**CLAUDE, "is_error": True, "result": "The request has failed"}
 
     cli(*WORK, "--drain", "--text", "--", *print_command(failed, code=1))
 
-    assert [result.error for result in store.results(task_id)] == ["Credit balance is too low"] * 2
+    assert [result.error for result in store.results(task_id)] == ["The request has failed"] * 2
     first, second = store.jobs(task_id).jobs
     assert (first.status, first.fencing_token, first.job_id) == ("failed", 1, "547a9bab-9d9c")
     assert (second.status, second.fencing_token) == ("failed", 2)
