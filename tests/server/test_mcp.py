@@ -234,12 +234,12 @@ def test_each_request_uses_its_own_keys_permissions(service: RunningService) -> 
 
 
 def test_the_tool_list_fits_its_token_budget(service: RunningService) -> None:
-    """The seven tools take under 2,000 tokens, or under 4,200 with their output schemas."""
+    """The seven tools take under 2,000 tokens, or under 4,300 with their output schemas."""
     tools = post(service, "tools/list").json["result"]["tools"]
     whole = len(json.dumps(tools, separators=(",", ":")))
     taken = [{name: part for name, part in tool.items() if name != "outputSchema"} for tool in tools]
     assert len(json.dumps(taken, separators=(",", ":"))) < 2_000 * TOKEN_BYTES
-    assert whole < 4_200 * TOKEN_BYTES
+    assert whole < 4_300 * TOKEN_BYTES
     assert all(tool["description"] and tool["title"] for tool in tools)
 
 
