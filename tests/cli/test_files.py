@@ -31,6 +31,7 @@ def test_put_and_get_a_blob(cli, store, file, tmp_path) -> None:
 
     assert cli("blobs", "get", SHA256).stdout_bytes == DATA
     out = tmp_path / "out.bin"
+    out.write_text("an earlier download")
     result = cli("blobs", "get", SHA256, "--output", str(out))
     assert out.read_bytes() == DATA
     assert result.stdout.startswith("wrote 1,280,000 bytes, verified against " + SHA256)

@@ -187,6 +187,7 @@ def test_new_epoch_needs_confirmation_on_a_terminal(store, enqueue, tmp_path) ->
 def test_failed_export_keeps_the_previous_file(cli, store, enqueue) -> None:
     """A failed export keeps the previous file. A missing scope is detected before the first line."""
     enqueue()
+    Path("all.jsonl").write_text("the export of another machine")
     cli("export", "--output", "all.jsonl")
     before = Path("all.jsonl").read_bytes()
     cli("export", "mistyped", "--output", "all.jsonl", code=1)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
 import click
 
-from tessera.cli.common import command_lines, options
+from tessera.cli.common import command_lines
 from tessera.core.errors import InvalidRequest
 from tessera.core.progress import ignore_progress
 from tessera.core.system.disk_writes import atomic_write
@@ -27,18 +27,14 @@ STANDARD: Final = "-"
 _DIGITS: Final = re.compile("[0-9]{0,18}")
 
 source = click.argument("file", type=click.File("rb"))
-force = click.option("--force", is_flag=True, help="Replace the --output file even if it is your own.")
-target = options.combined(
-    click.option(
-        "--output",
-        "-o",
-        "target",
-        default=STANDARD,
-        metavar="FILE",
-        type=click.Path(dir_okay=False),
-        help="Write to this file. Default: standard output.",
-    ),
-    force,
+target = click.option(
+    "--output",
+    "-o",
+    "target",
+    default=STANDARD,
+    metavar="FILE",
+    type=click.Path(dir_okay=False),
+    help="Write to this file. Default: standard output.",
 )
 
 
@@ -107,12 +103,12 @@ def check_output_target(target: str) -> None:
         )
 
 
-def write(content: models.Content, target: str, emit: Any, *, force: bool) -> None:
+def write(content: models.Content, target: str, emit: Any) -> None:
     """Write a downloaded blob or object to `target`, a file path or `-` for standard output.
 
     After writing to a file, also print the content's metadata.
     """
-    with opened(target, force=force) as file:
+    with opened(target) as file:
         for piece in content.pieces:
             file.write(piece)
     if target != STANDARD:
@@ -121,11 +117,11 @@ def write(content: models.Content, target: str, emit: Any, *, force: bool) -> No
 
 
 @contextmanager
-def opened(target: str, *, force: bool = False) -> Iterator[BinaryIO]:
+def opened(target: str) -> Iterator[BinaryIO]:
     """Open `target`, a file path or `-` for standard output, for writing in a `with` block.
 
     A regular file is replaced atomically when the block ends, and is left unchanged if the block raises.
-    Without `force`, only an unchanged earlier output is replaced. A new file is private, like the store.
+    A new file is private, like the store.
     """
     if target == STANDARD:
         yield cast(BinaryIO, click.open_file(STANDARD, "wb"))
@@ -137,26 +133,29 @@ def opened(target: str, *, force: bool = False) -> Iterator[BinaryIO]:
             with open(target, "wb") as file:
                 yield file
         else:
-            with _replaced(target, force=force) as file:
+            with atomic_write(Path(target).resolve()) as file:
                 yield file
     except OSError as error:
         raise InvalidRequest(f"--output: cannot write {target}: {error.strerror}") from error
 
 
 @contextmanager
-def _replaced(target: str, *, force: bool) -> Iterator[BinaryIO]:
+def opened_sparing(target: str, *, force: bool) -> Iterator[BinaryIO]:
+    """Open `target` with `opened`, but replace only an unchanged earlier output, unless `force` is set."""
     from tessera.cli.common import own_outputs
 
-    path = Path(target).resolve()
-    if not force and not own_outputs.is_replaceable(path):
-        elsewhere = command_lines.with_option(("-o", "--output"), str(unused_name(Path(target))))
+    path = Path(target)
+    is_file = target != STANDARD and os.path.isfile(target) and not _is_store(target)
+    if is_file and not force and not own_outputs.is_replaceable(path):
+        elsewhere = command_lines.with_option(("-o", "--output"), str(unused_name(path)))
         raise click.UsageError(
             f"--output would replace {visible(target)}, which is not an earlier output, or has been edited "
             f"or added as tasks since.\nTo write another file: {elsewhere}\nTo replace it, add --force."
         )
-    with atomic_write(path) as file:
+    with opened(target) as file:
         yield file
-    own_outputs.remember(path)
+    if target != STANDARD and os.path.isfile(target):
+        own_outputs.remember(path)
 
 
 def unused_name(file: Path) -> Path:

@@ -65,7 +65,7 @@ def put_blob(store: Tessera, emit: Any, file: BinaryIO) -> None:
 @byte_streams.target
 @options.prints
 @options.takes_store
-def get_blob(store: Tessera, emit: Any, sha256: str, part: Any, target: str, force: bool) -> None:
+def get_blob(store: Tessera, emit: Any, sha256: str, part: Any, target: str) -> None:
     """Write a blob to a file or standard output.
 
     The whole blob is verified against its hash first, even with --range.
@@ -76,7 +76,7 @@ def get_blob(store: Tessera, emit: Any, sha256: str, part: Any, target: str, for
       tessera blobs get 9f86d081… --range 0-1023 | head
     """
     byte_streams.check_output_target(target)
-    byte_streams.write(store.blob_content(sha256, *(part or ())), target, emit, force=force)
+    byte_streams.write(store.blob_content(sha256, *(part or ())), target, emit)
 
 
 @blobs.command("show")
@@ -200,7 +200,7 @@ def put_object(store: Tessera, emit: Any, bucket: str, key: str, file: BinaryIO,
 @options.prints
 @options.takes_store
 def get_object(
-    store: Tessera, emit: Any, bucket: str, key: str, version: int | None, part: Any, target: str, force: bool
+    store: Tessera, emit: Any, bucket: str, key: str, version: int | None, part: Any, target: str
 ) -> None:
     """Write an object to a file or standard output.
 
@@ -213,9 +213,7 @@ def get_object(
     """
     byte_streams.check_output_target(target)
     start, stop = part or (None, None)
-    byte_streams.write(
-        store.object_content(bucket, key, version, start=start, stop=stop), target, emit, force=force
-    )
+    byte_streams.write(store.object_content(bucket, key, version, start=start, stop=stop), target, emit)
 
 
 @objects.command("show")

@@ -46,12 +46,7 @@ _RESUME: Final = "Earlier lines may have been imported. To resume, import an int
 )
 @options.takes_store
 def export(
-    store: Tessera,
-    queues: tuple[str, ...],
-    target: str,
-    force: bool,
-    records: bool | None,
-    blobs: bool | None,
+    store: Tessera, queues: tuple[str, ...], target: str, records: bool | None, blobs: bool | None
 ) -> None:
     """Export the store or some queues as JSON Lines.
 
@@ -66,7 +61,7 @@ def export(
       tessera export > store.jsonl
       tessera export builds --blobs --output builds.jsonl
     """
-    with byte_streams.opened(target, force=force) as file, progress() as on_progress:
+    with byte_streams.opened(target) as file, progress() as on_progress:
         for line in store.export(queues or None, records=records, blobs=blobs, tell=on_progress):
             file.write(strict_json(line) + b"\n")
     # An export always ends with a summary line, which `line` still holds.

@@ -62,7 +62,7 @@ UNSUPPORTED: Final = (
     type=click.Path(dir_okay=False),
     help="Write to this file. Its extension (.csv, .xlsx, .jsonl, .txt) selects the format.",
 )
-@byte_streams.force
+@click.option("--force", is_flag=True, help="Replace the --output file even if it is your own.")
 @click.option(
     "--sheet",
     type=click.Path(exists=True, dir_okay=False, allow_dash=True),
@@ -139,7 +139,7 @@ def results(
     else:
         task_results = result_of_task(store, task)
     first = list(islice(task_results, 1))
-    with byte_streams.opened(target, force=force) as file:
+    with byte_streams.opened_sparing(target, force=force) as file:
         result_formats.WRITERS[form](chain(first, task_results), codecs.getwriter("utf-8")(file))
         file.flush()
     if form != "text":
@@ -176,7 +176,7 @@ def _write_sheet(
     with (
         file_import.as_usage_error("--sheet"),
         click.open_file(sheet, "rb") as source,
-        byte_streams.opened(target, force=force) as file,
+        byte_streams.opened_sparing(target, force=force) as file,
         tempfile.TemporaryFile() as spool,
     ):
         answered = result_formats.AnsweredSheet(store, queue, cast(BinaryIO, source), sheet, reading, spool)
