@@ -122,4 +122,18 @@ def test_tokens_per_minute(cli):
     limit = ("--resource", "provider:x", "--tokens-per-minute", "900")
     assert "--all-queues" in cli("limits", "define", "q", *limit, code=2).stderr
     cli("limits", "define", "--all-queues", *limit)
+    cli("limits", "define", "--all-queues", "--resource", "provider:x", "--at-once", "2")
     assert "900" in cli("limits", "show", "--all-queues").stdout
+
+
+@pytest.mark.parametrize("target", [("q",), ("q", "--kind", "k"), ("--all-queues", "--resource", "api:*")])
+def test_defining_one_limit_keeps_the_others(cli, target):
+    def define(*numbers):
+        limit = cli.json("limits", "define", *target, *numbers)
+        return limit["at_once"], limit["per_minute"]
+
+    cli("limits", "define", "q", "--resource", "other", "--per-minute", "1")
+    assert define("--per-minute", "120") == (None, 120)
+    assert define("--concurrency", "5") == (5, 120)
+    assert define("--per-minute", "unlimited") == (5, None)
+    assert define() == ((5, None) if "--all-queues" in target else (None, None))

@@ -179,3 +179,4 @@ STATISTICS_EVENTS_PAGE: Final = 2_000  # events counted in one transaction
 STATISTICS_JOBS_PAGE: Final = 250  # model jobs, or imported changes, counted in one transaction
 # How long buckets are kept, by their length.
 STATISTICS_KEPT_SECONDS: Final = {86_400: 400 * 86_400, 3_600: 35 * 86_400, 60: 26 * 3_600}
+UNLIMITED: Final = "unlimited"  # on the command line, in place of a number, it removes that limit

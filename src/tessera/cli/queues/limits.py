@@ -16,7 +16,7 @@ import click
 from tessera import models
 from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
-from tessera.core.limits import HELD_BACK_COUNTED_MAX
+from tessera.core.limits import HELD_BACK_COUNTED_MAX, UNLIMITED
 from tessera.core.text.money import amount_text
 from tessera.core.text.safe_text import visible
 from tessera.core.timestamps import moment
@@ -27,6 +27,29 @@ if TYPE_CHECKING:
 kind = click.option("--kind", metavar="KIND", help="Apply to all tasks of this kind together.")
 resource = click.option("--resource", metavar="NAME", help="Apply to tasks that use this resource.")
 queue_unless_all = click.argument("queue", required=False, shell_complete=options.complete_queues)
+
+
+class _NumberOrUnlimited(click.ParamType[int | str]):
+    """An integer, or the word that removes a limit."""
+
+    name = "limit"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int | str:
+        try:
+            return UNLIMITED if value == UNLIMITED else int(value)
+        except ValueError:
+            self.fail(f"{value!r} is neither an integer nor `{UNLIMITED}`", param, ctx)
+
+
+def _changed(current: models.QueueLimit | models.SharedLimit | None, given: dict[str, Any]) -> dict[str, Any]:
+    """Return a limit's numbers: those that were given, and the current ones for the rest."""
+    numbers = {}
+    for name, value in given.items():
+        if value is None:
+            numbers[name] = getattr(current, name) if current else None
+        else:
+            numbers[name] = None if value == UNLIMITED else value
+    return numbers
 
 
 def _require_scope(queue: str | None, *, all_queues: bool) -> None:
@@ -55,30 +78,39 @@ def limits() -> None:
     "--at-once",
     "--concurrency",
     "at_once",
-    type=int,
+    type=_NumberOrUnlimited(),
     metavar="N",
-    help="Maximum number of running tasks. Default: unlimited.",
+    help="Maximum number of running tasks.",
 )
 @click.option(
     "--per-minute",
     "--rate-limit",
     "per_minute",
-    type=int,
+    type=_NumberOrUnlimited(),
     metavar="N",
-    help="Maximum number of tasks started per minute. Default: unlimited.",
+    help="Maximum number of tasks started per minute.",
 )
 @click.option(
     "--tokens-per-minute",
-    type=int,
+    type=_NumberOrUnlimited(),
     metavar="N",
-    help="With --all-queues: maximum tokens that Python tasks' steps use per minute. Default: unlimited.",
+    help="With --all-queues: maximum tokens that Python tasks' steps use per minute.",
 )
 @options.prints
 @options.takes_store
-def define(store: Tessera, emit: Any, queue: str | None, all_queues: bool, **limit: Any) -> None:
+def define(
+    store: Tessera,
+    emit: Any,
+    queue: str | None,
+    all_queues: bool,
+    kind: str | None,
+    resource: str | None,
+    **given: Any,
+) -> None:
     """Limit a queue, a kind of task or a resource.
 
-    Each call replaces the concurrency limit and the rate limits. If you omit one of them, it is removed.
+    A limit that you omit keeps its value. To remove one, pass `unlimited` as its N. With QUEUE and no limit
+    at all, the command removes both limits of that queue, kind or resource.
 
     If a resource name ends in `*`, the limits apply to each resource whose name has that prefix.
 
@@ -93,14 +125,18 @@ def define(store: Tessera, emit: Any, queue: str | None, all_queues: bool, **lim
       tessera limits define --all-queues --resource provider:openai --at-once 4
     """
     _require_scope(queue, all_queues=all_queues)
-    if queue is not None:
-        if limit.pop("tokens_per_minute") is not None:
-            raise click.UsageError("--tokens-per-minute needs --all-queues and --resource, instead of QUEUE.")
-        emit(store.define_limit(queue, **limit))
-    elif limit.pop("kind") is not None or limit["resource"] is None:
-        raise click.UsageError("--all-queues needs --resource, and cannot be combined with --kind.")
-    else:
-        emit(store.define_shared_limit(**limit))
+    if queue is None:
+        if kind is not None or resource is None:
+            raise click.UsageError("--all-queues needs --resource, and cannot be combined with --kind.")
+        shared = {limit.resource: limit for limit in store.shared_limits(limit=1).limits}
+        emit(store.define_shared_limit(resource, **_changed(shared.get(resource), given)))
+        return
+    if given.pop("tokens_per_minute") is not None:
+        raise click.UsageError("--tokens-per-minute needs --all-queues and --resource, instead of QUEUE.")
+    if any(value is not None for value in given.values()):
+        defined = {(limit.kind, limit.resource): limit for limit in store.limits(queue, limit=1).limits}
+        given = _changed(defined.get((kind, resource)), given)
+    emit(store.define_limit(queue, kind=kind, resource=resource, **given))
 
 
 @limits.command()

@@ -192,7 +192,7 @@ class Deployment:
         if current is not None and newest is not None and newest.settings != settings:
             return False
         if current is not None and entry.applied == settings and target.form != SCHEDULE:
-            command = targets.define_command(target, settings)
+            command = targets.define_command(target, settings, current)
             self._warn(
                 f"Kept {target}, which was changed by hand. To restore the declared limit, run: {command}"
             )
@@ -213,7 +213,7 @@ class Deployment:
 
     def _ask_admin(self, target: Target, current: Settings | None) -> None:
         if target.queue in ("", *self._served):
-            command = targets.define_command(target, self._code.wanted[target])
+            command = targets.define_command(target, self._code.wanted[target], current)
             self._commands.add(command, exists=current is not None)
 
     def _remove(self, ledger: Ledger, entry: Entry, current: Settings | None) -> None:

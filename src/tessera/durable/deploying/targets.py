@@ -10,6 +10,7 @@ import msgspec
 
 from tessera import models
 from tessera.core.errors import NotFound
+from tessera.core.limits import UNLIMITED
 from tessera.library import Tessera
 from tessera.queue.declared import BUDGET, LIMIT, SHARED_LIMIT, Settings, Target
 
@@ -46,8 +47,11 @@ def are_same(first: Settings | None, second: Settings | None) -> bool:
     return first is not None and second is not None and _normal(first) == _normal(second)
 
 
-def define_command(target: Target, settings: Settings) -> str:
-    """Return the shell command that creates or updates a target."""
+def define_command(target: Target, settings: Settings, current: Settings | None) -> str:
+    """Return the shell command that creates a target, or changes it from its `current` settings."""
+    if current and target.form in (LIMIT, SHARED_LIMIT):
+        existing = [name for name, value in current.items() if value is not None]
+        settings = settings | {name: UNLIMITED for name in existing if settings.get(name) is None}
     if target.form == LIMIT:
         return command("limits define", target.queue, kind=target.name, **settings)
     if target.form == SHARED_LIMIT:
