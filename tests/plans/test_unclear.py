@@ -65,3 +65,10 @@ def test_a_stored_plan_resumes_until_it_gains_an_unclear_line(lists):
     assert len(settle(TABLE).items) == 2
     with pytest.raises(InvalidRequest, match="5: The status 'Hmm'"):
         settle(f"{TABLE}| Add import | Hmm |\n")
+
+
+@pytest.mark.parametrize("backup", ["[ ] Back up (cancelled) id=b", "[ ] ~~Back up~~ id=b"])
+def test_a_stated_dependency_on_cancelled_work_is_refused(backup):
+    with pytest.raises(InvalidRequest, match=r"'Drop the table' depends on .*Back up.* does not run"):
+        read(f"- {backup}\n- [ ] Drop the table after=b\n")
+    assert read("1. [ ] Back up (cancelled)\n2. [ ] Drop the table\n") == ["Drop the table"]

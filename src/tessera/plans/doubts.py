@@ -19,12 +19,13 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.models import EffectClass
 from tessera.core.text.safe_text import shortened, visible
 from tessera.plans import importer, settings, structured, vocabulary
-from tessera.plans.graph import Lookup
-from tessera.plans.model import WHOLE, Item, Plan
+from tessera.plans.graph import Lookup, ancestors
+from tessera.plans.model import DROPPED, WHOLE, Item, Plan
 
 Choose = Callable[[str, int], int]  # shows a text with that many numbered readings, and returns one number
 _SHOWN_MAX: Final = 3  # causes, and titles of each reading
 _UNCLEAR_LINES_MAX: Final = 10
+_NOT_DONE: Final = (vocabulary.IN_REVIEW, DROPPED, "draft")  # skipped, but dependents are not held back
 _PARKED: Final = "parked|parking lot|shelved|on ice|back ?burner"
 _HELD_HEADING: Final = re.compile(rf"[\W\d]*(?:{_PARKED})\b(?: (?:tasks|items|ideas|work|for now))?\W*", re.I)
 _HELD_TAG: Final = re.compile(
@@ -121,10 +122,10 @@ def _unclear_parts(item: Item, lookup: Lookup) -> Iterator[str]:
     for text in settings.misplaced(item):
         if _is_setting(text, lookup):
             yield f"'{text}' has no effect. {settings.WHERE}"
-    for dependency in (match for reference in item.after for match in lookup.find(reference)):
-        if dependency.skipped == vocabulary.IN_REVIEW or str(dependency.skipped).startswith(
-            "unknown checkbox"
-        ):
+    groups = [ancestor for ancestor in ancestors(item) if ancestor.is_group]
+    references = [reference for owner in (item, *groups) for reference in owner.after]
+    for dependency in (match for reference in references for match in lookup.find(reference)):
+        if dependency.skipped in _NOT_DONE or str(dependency.skipped).startswith("unknown checkbox"):
             yield (
                 f"{item.label} depends on {dependency.label}, which does not run ({dependency.skipped})."
                 " Mark that as open or done, or remove the dependency."
