@@ -144,17 +144,14 @@ def test_text_is_submitted_as_a_string(cli, store, enqueue) -> None:
     assert store.claim("q", "w").dependencies[0].output == "Looks fine.\n\0\nShip it."
 
 
-def test_invalid_utf8_is_submitted_with_a_warning(cli, store, enqueue) -> None:
-    """Invalid bytes are replaced, with a warning even in quiet mode."""
+def test_invalid_utf8_fails_the_task_and_is_kept_in_its_log(cli, store, enqueue) -> None:
     task_id = enqueue()
 
-    stderr = cli(*WORK, "--drain", "--quiet", "--text", "--", "printf", r"gr\374n").stderr
+    cli(*WORK, "--drain", "--quiet", "--text", "--", "printf", r"gr\374n")
 
-    assert store.results(task_id)[0].output == "gr\ufffdn"
-    assert (
-        stderr.partition("tessera.worker: ")[2]
-        == f"{task_id}: stdout is not UTF-8 at byte 2, in line 1: invalid bytes were replaced with \ufffd\n"
-    )
+    task = store.task(task_id)
+    assert (task.state, task.attempts) == ("dead", 1)
+    assert r"gr\xfcn" in cli("logs", task_id).stdout
 
 
 @pytest.mark.parametrize("options", [(), ("--text",)])

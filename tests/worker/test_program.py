@@ -30,7 +30,7 @@ def test_byte_order_mark_is_stripped(encoding, text) -> None:
 
 
 @pytest.mark.parametrize(
-    "stdout", [b"hello", b"{} {}", b"NaN", b"1e999", b"1" * 20, b'"\xff"', rb'"\ud800"', b"[" * 5_000]
+    "stdout", [b"hello", b"{} {}", b"NaN", b"1e999", b"1" * 20, rb'"\ud800"', b"[" * 5_000]
 )
 def test_exit_0_with_anything_else_keeps_the_text(stdout) -> None:
     verdict = judge(0, stdout, b"")
@@ -54,12 +54,12 @@ def test_text_output_is_stdout_without_trailing_newlines(stdout, output) -> None
     assert judge(0, stdout, b"noise", text=True) == Verdict(ok=True, output=output)
 
 
-def test_invalid_utf8_is_replaced_with_a_warning() -> None:
-    """An invalid UTF-8 byte is replaced with a warning, and the task still succeeds."""
-    verdict = judge(0, b"gr\xfcn\n", b"", text=True)
+@pytest.mark.parametrize("text", [True, False])
+def test_output_that_is_not_text_fails_without_a_retry(text) -> None:
+    verdict = judge(0, b'"gr\xfcn"\n', b"", text=text)
 
-    assert (verdict.ok, verdict.output) == (True, "gr\ufffdn")
-    assert verdict.warning.startswith("stdout is not UTF-8 at byte 2")
+    assert (verdict.ok, verdict.retry, verdict.rejected) == (False, False, '"gr\\xfcn"\n')
+    assert "not UTF-8 at byte 3" in verdict.error
 
 
 def test_endless_output_fails() -> None:

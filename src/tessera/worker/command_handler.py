@@ -175,8 +175,6 @@ class CommandHandler:
                 truncate=self._truncate,
                 redact=lambda text: failures.redacted(self._redact(text), lease.brief),
             )
-        if verdict.warning:
-            self._warn(f"{lease.task_id}: {verdict.warning}")
         if verdict.run is not None:
             with suppress(asyncio.CancelledError):  # during shutdown, the result matters more than its cost
                 await asyncio.to_thread(

@@ -13,7 +13,7 @@ import os
 import signal
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import IO, Any, Final, Protocol
 
@@ -44,6 +44,11 @@ REJECTED_BYTES_MAX: Final = OUTPUT_BYTES_MAX // 2  # of an oversized output, for
 TOO_LARGE: Final = (
     "the command succeeded, but its output exceeds 1 MiB. It is not retried, because the work would be "
     "repeated. `tessera logs` has the beginning. Make the command write large results to a file"
+)
+NOT_TEXT: Final = (
+    "the command succeeded, but its output is {}. It is not retried, because the work would be repeated. "
+    "`tessera logs` has the output. Pipe text through `iconv -f ENCODING -t UTF-8`, or binary data through "
+    "`base64`"
 )
 LAST_OUTPUT_BYTES: Final = 2_000  # of each stream, for the error of a command that was stopped
 DISK_FULL: Final = "the output may be incomplete, because the disk for temporary files (TMPDIR) is full"
@@ -85,10 +90,9 @@ class Verdict:
     output: Any = None
     error: str | None = None
     run: AgentRun | None = None  # the program's own report, if it is an agent
-    warning: str | None = None
     setup: str | None = None  # the suspected problem with the worker's setup, if any
     retry: bool = True
-    rejected: str = ""  # the beginning of an output that is too large
+    rejected: str = ""  # the beginning of an output that cannot be stored
     is_not_json: bool = False  # JSON was expected, so the output is text instead
     account_error: AccountError | None = None  # why an agent program has failed, if the task is not the cause
 
@@ -99,6 +103,7 @@ def judge(
     stderr: bytes,
     *,
     text: bool = False,
+    is_log: bool = False,
     run: AgentRun | None = None,
     redact: Callable[[str], str] = str,
     stdin: bytes = b"",
@@ -109,7 +114,8 @@ def judge(
     empty stdout counts as null.
 
     For anything else, or with `text`, the output is a string. That string is the agent's final message if the
-    command ran an agent (`run` is set), and otherwise stdout itself.
+    command ran an agent (`run` is set), and otherwise stdout itself. Bytes that are not text are a failure,
+    unless stdout only describes the work (`is_log`).
     """
     if code != 0:
         return Verdict(
@@ -131,10 +137,18 @@ def judge(
             document = decoded(stdout).strip() or "null"
             canonical(document.encode(), "output", OUTPUT_BYTES_MAX)  # the store must accept it too
             return Verdict(ok=True, output=json_value(document), run=run)
-    verdict = _as_text(stdout) if run is None else Verdict(ok=True, output=run.answer, run=run)
-    if (is_whole or run) and len(msgspec.json.encode(verdict.output)) <= OUTPUT_BYTES_MAX:
-        return replace(verdict, is_not_json=not text)
-    rejected = redact(verdict.output[:REJECTED_BYTES_MAX])
+    if run is None and is_whole and not is_log:
+        try:
+            decoded(stdout)
+        except NotText as error:
+            escaped = stdout.decode(errors="backslashreplace")
+            rejected = redact(escaped[:REJECTED_BYTES_MAX])
+            return Verdict(ok=False, error=NOT_TEXT.format(error.where), retry=False, rejected=rejected)
+    # Trailing newlines are dropped, as by a shell's `$(...)`.
+    output = decoded_with_replacements(stdout).rstrip("\r\n") if run is None else run.answer
+    if (is_whole or run) and len(msgspec.json.encode(output)) <= OUTPUT_BYTES_MAX:
+        return Verdict(ok=True, output=output, run=run, is_not_json=not text)
+    rejected = redact(output[:REJECTED_BYTES_MAX])
     return Verdict(ok=False, error=TOO_LARGE, run=run, retry=False, rejected=rejected)
 
 
@@ -147,16 +161,6 @@ def _setup_problem(code: int, run: AgentRun | None) -> str | None:
     if run is not None and run.reached_no_model:
         return f"the agent could not reach a model ({shortened(run.error or '', 200)})"
     return CANNOT_RUN.get(code)
-
-
-def _as_text(stdout: bytes) -> Verdict:
-    """Return stdout as text without trailing newlines, like a shell's `$(...)`."""
-    try:
-        return Verdict(ok=True, output=decoded(stdout).rstrip("\r\n"))
-    except NotText as error:  # an encoding error is not worth discarding the work for
-        warning = f"stdout is {error.where}: invalid bytes were replaced with \ufffd"
-        output = decoded_with_replacements(stdout).rstrip("\r\n")
-        return Verdict(ok=True, output=output, warning=warning)
 
 
 def _error_message(
@@ -293,6 +297,7 @@ class Program:
             stdout,
             _tail(self._stderr),
             text=text,
+            is_log=text and truncate,
             run=run,
             redact=redact,
             stdin=self._input_files["stdin"],
