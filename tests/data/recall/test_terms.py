@@ -88,5 +88,4 @@ def test_every_summary_has_the_match_and_fits(before, after, times):
 def test_a_dead_task_has_all_its_input_in_the_last_line():
     task_input = index.input_text(b'{"body":"for\\nAcme","password":"hunter2"}', "Acme invoices")
     text = index.dead_end_text({"kind": "Build", "last_error": "No  space"}, task_input)
-    assert text.endswith("\nacme invoices\tfor acme")
-    assert index.without_input(text) == "build\nno space\nno space\n"
+    assert text == "build\nno space\nno space\nacme invoices\tfor acme"
