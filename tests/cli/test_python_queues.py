@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+import tessera
 from tessera.team.joined.tools import tool_sets
 
 pytestmark = pytest.mark.costly
@@ -75,3 +76,21 @@ def test_an_unknown_function_is_named(cli, store, approved) -> None:
     for result in results:
         assert "named 'payot'" in " ".join(result.output.split())
         assert "-- " not in result.output
+
+
+@pytest.mark.parametrize("queue", ["refunds", "urgent"])
+def test_a_command_gets_an_unstarted_python_task_only_by_naming_its_kind(any_cli, cli, store, queue) -> None:
+    app = tessera.App(store, queue="refunds")
+
+    @app.task
+    def refund(order: int) -> str:
+        return "refunded"
+
+    task_id = refund.options(queue=queue).enqueue(7).task_id
+    words = cli("enqueue", queue, "Say hello").stdout.strip()
+    work = ("work", queue, "--drain", "--poll", "0.01")
+
+    assert "--kind refund" in any_cli(*work, "--", "echo", "hello").output
+    assert (store.task(task_id).state, store.task(words).state) == ("ready", "done")
+    any_cli(*work, "--kind", "refund", "--", "echo", "hello")
+    assert store.task(task_id).state == "done"

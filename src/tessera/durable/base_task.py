@@ -507,7 +507,9 @@ class BaseTask(Generic[P, R]):
 
     def _send(self, specs: list[dict[str, Any]]) -> list[Handle[R]]:
         self._refuse_in_task()
-        self._app._signature(self._declaration).publish(is_worker=False)
+        signature = self._app._signature(self._declaration)
+        signature.publish(is_worker=False)
+        signature.publish_in(self._fields["queue"])
         task_ids: list[str] = []
         for batch in options.batches(specs):
             try:

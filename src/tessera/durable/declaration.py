@@ -6,7 +6,6 @@ the two with *shapes*, the validators that `validation/` builds from type annota
 
 from __future__ import annotations
 
-import hashlib
 import inspect
 import re
 from collections.abc import Callable, Mapping
@@ -29,9 +28,9 @@ from tessera.durable.validation import values
 from tessera.durable.validation.hints import evaluate, underlying
 from tessera.durable.validation.shape_builder import result_shape, shape_of
 from tessera.durable.validation.shapes import Field, Record, Shape
+from tessera.queue.state.app_kinds import qualified_name
 from tessera.worker.attempt import is_async
 
-_NAME_CHARS_MAX: Final = 64
 _CONTEXT_CLASS: Final = re.compile(r"\b(Sync)?TaskContext\b")
 
 
@@ -80,10 +79,7 @@ class Declaration:
     @property
     def schedule_name(self) -> str:
         """The name of the task's schedule in the store."""
-        name = f"{self.queue}.{self.name}"
-        if len(name) <= _NAME_CHARS_MAX:
-            return name
-        return f"{name[: _NAME_CHARS_MAX - 9]}.{hashlib.sha256(name.encode()).hexdigest()[:8]}"
+        return qualified_name(self.queue, self.name)
 
     def _attempts(self, retries: int | None) -> int | None:
         if retries is None:

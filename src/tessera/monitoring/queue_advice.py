@@ -29,7 +29,8 @@ def has_app(store: Tessera, queue: str) -> bool:
         config = next((listed for listed in store.queues() if listed.name == queue), None)
         if config and config.heartbeat_seconds == APP_HEARTBEAT_SECONDS:
             return True
-        return bool(store.backlog(queue, obstacles=True).python_tasks)
+        backlog = store.backlog(queue, obstacles=True)
+        return bool(backlog.python_tasks or backlog.python_kinds)
     return False
 
 

@@ -130,7 +130,7 @@ class AskBacklog(QueueRef, frozen=True):
     by_recipient: bool = False
     """Also report `recipients` and `only_addressed`."""
     obstacles: bool = False
-    """Also count `blocked` and `python_tasks`."""
+    """Also count `blocked`, `python_tasks` and `python_kinds`."""
     by_handler: bool = False
     """Also report `unknown_kinds`."""
 
@@ -171,6 +171,8 @@ class Backlog(Answer, frozen=True):
     """Counts by kind of the `ready` tasks that none of the running workers has a handler for, up to 1,000."""
     only_unknown: bool | UnsetType = UNSET
     """True if every `ready` task has one of the `unknown_kinds`."""
+    python_kinds: dict[str, int] | UnsetType = UNSET
+    """Counts by kind of an app's other `ready` tasks, which a command gets only if it names their kind."""
 
 
 class DefineLimit(Model, frozen=True):
@@ -576,6 +578,7 @@ class _Claimant(Model, frozen=True, kw_only=True):
     """The worker's names. It also gets tasks with such a `recipient`, but none with such a `sender`."""
     runner: Literal["program", "swarm", "app"] | UnsetType | None = UNSET
     """Set by a worker that runs a command or an agent. It gets no Python task that has recorded steps.
+    Without `kinds`, it gets no task of a Python app at all.
     A "swarm" also gets a task whose needed work is done but has not landed, and waits for that itself.
     A Python "app" instead gets an app's defaults for the queue settings that no person has chosen."""
     max_attempts: Annotated[dict[Name, Attempts], Meta(max_length=KINDS_PER_CLAIM_MAX)] | UnsetType = UNSET

@@ -58,7 +58,7 @@ from tessera.queue.rows import (
     StoredResultRow,
     TaskRow,
 )
-from tessera.queue.state import briefs, label_index, lineages, removed_tasks, stored_results
+from tessera.queue.state import app_kinds, briefs, label_index, lineages, removed_tasks, stored_results
 from tessera.queue.state import tasks as task_rows
 from tessera.queue.state.removed_tasks import reject_not_found, was_removed
 from tessera.queue.waits.suspensions import wait_reasons
@@ -214,10 +214,12 @@ def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBackl
             counts, recipients=resources.ready_counts_by_recipient(tx, queue), only_addressed=only_addressed
         )
     if request.obstacles:
+        python_tasks, python_kinds = _python_tasks(tx, queue) if row.ready else (0, {})
         counts = replace(
             counts,
             blocked=tx.one("blocked_in_queue", queue=queue.queue).value if row.waiting else 0,
-            python_tasks=tx.one("ready_python_tasks", queue=queue.queue).value if row.ready else 0,
+            python_tasks=python_tasks,
+            python_kinds=python_kinds or UNSET,
         )
     if request.by_handler:
         unknown, only_unknown = _unknown_kinds(tx, queue) if row.ready else ({}, False)
@@ -233,6 +235,14 @@ def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBackl
         if lane.upcoming and has_kind and (caller.effects is None or lane.effect in caller.effects):
             upcoming[lane.kind] = upcoming.get(lane.kind, 0) + lane.upcoming
     return replace(counts, needs_person=sum(lane.blocked for lane in lanes), upcoming=upcoming)
+
+
+def _python_tasks(tx: Transaction, queue: QueueRow) -> tuple[int, dict[str, int]]:
+    """Count the ready tasks that only an app can continue, and by kind those of its other functions."""
+    ready = {row.kind: row.tasks for row in tx.all("ready_kinds", queue=queue.queue)}
+    started = {row.value for row in tx.all("kinds_with_python_history", queue=queue.queue)}
+    published = app_kinds.among(tx, queue.name, ready.keys() - started)
+    return sum(ready.get(kind, 0) for kind in started), {kind: ready[kind] for kind in sorted(published)}
 
 
 def _unknown_kinds(tx: Transaction, queue: QueueRow) -> tuple[dict[str, int], bool]:

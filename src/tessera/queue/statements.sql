@@ -801,13 +801,22 @@ where q.purpose = 'dependency' and q.park is not null;
 select t.serial as value from json_each(:serials) j cross join tasks t on t.serial = j.value::bigint
 where {has_python_history(t.serial)};
 
--- name: ready_python_tasks
--- row: Scalar
--- Count a queue's ready tasks that have the kind of a ready task whose steps a Python task function has recorded.
-select count(*) as value from lanes l cross join tasks t on t.lane = l.lane and t.state = 0
-where l.queue = :queue and l.kind in (
-  select k.kind from lanes k cross join tasks p on p.lane = k.lane and p.state = 0
-  where k.queue = :queue and {has_python_history(p.serial)});
+-- name: published_functions
+-- row: Text
+-- List those of `keys` (a JSON array) that have a record in the store of signatures.
+select h.key as value from record_heads h where h.store = :store and h.key in texts(:keys) order by 1;
+
+-- name: ready_kinds
+-- row: KindCount
+-- Count a queue's ready tasks by kind.
+select l.kind, count(*) as tasks from lanes l cross join tasks t on t.lane = l.lane and t.state = 0
+where l.queue = :queue group by l.kind;
+
+-- name: kinds_with_python_history
+-- row: Text
+-- List the kinds of a queue's ready tasks whose steps a Python task function has recorded.
+select distinct k.kind as value from lanes k cross join tasks p on p.lane = k.lane and p.state = 0
+where k.queue = :queue and {has_python_history(p.serial)};
 
 -- name: blocked_in_queue
 -- row: Scalar

@@ -250,7 +250,7 @@ class Draining:
         reasons = []
         for backlog in backlogs:
             name = backlog.queue
-            for_app = (backlog.python_tasks or 0) if self._runs_programs else 0
+            for_app = self._left_to_app(backlog)
             may_continue = counts[name].waiting > (backlog.blocked or 0) and (has_other_causes or not unknown)
             if may_continue or (counts[name].ready > for_app and not self._is_all_unknown(backlog)):
                 self._report_once(unknown)
@@ -259,10 +259,21 @@ class Draining:
                 reasons.append(f"{backlog.blocked} in {name} blocked by a failed task (see `tessera status`)")
             if for_app:
                 reasons.append(f"{for_app} in {name} left to a Python app (run `tessera work MODULE:APP`)")
+                if backlog.python_kinds and not self._kinds:
+                    reasons.append(
+                        f"to run the command on them instead, pass --kind {min(backlog.python_kinds)}"
+                    )
         if not (reasons or unknown) or not counts.items() <= (await self._store.counts()).queues.items():
             return False
         log.warning("not finished: %s", "; ".join(reasons + unknown))
         return True
+
+    def _left_to_app(self, backlog: Backlog) -> int:
+        """Count the queued tasks of a Python app that this worker's command does not get."""
+        if not self._runs_programs:
+            return 0
+        unstarted = 0 if self._kinds else sum((backlog.python_kinds or {}).values())
+        return (backlog.python_tasks or 0) + unstarted
 
     def _unknown_kinds(self, backlog: Backlog) -> list[str]:
         """List the kinds of the queued tasks that neither this worker nor another has a handler for."""

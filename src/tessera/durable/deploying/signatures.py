@@ -27,6 +27,7 @@ from tessera.durable.inputs.comparison import Inputs
 from tessera.durable.validation import values
 from tessera.library import Tessera
 from tessera.monitoring.declarations import read_record
+from tessera.queue.state.app_kinds import qualified_name
 from tessera.worker import Release
 
 DEPLOYMENT_US_MAX: Final = 24 * 3_600 * SECOND_US  # after this, the newer version counts as rolled back
@@ -78,6 +79,7 @@ class Signature:
         self._digest = version.digest
         self._names = version.names
         self._is_published = False
+        self._queues = {task.queue}  # those that need no record from `publish_in`
         self._ignored_fields: set[str] = set()  # fields for which no newer worker came
         self._warned: set[str] = set()
 
@@ -86,6 +88,15 @@ class Signature:
         if is_worker or not self._is_published:
             self._write(is_worker)
             self._is_published = True
+
+    def publish_in(self, queue: str) -> None:
+        """Make the function known in a further queue, so that commands there leave its tasks alone."""
+        if queue in self._queues:
+            return
+        value = msgspec.to_builtins([Version(self._digest, self._names, self._runtime.now_us())])
+        with suppress(Forbidden, ScopeDenied, VersionConflict):
+            self.store.put_record(APP_SIGNATURES, qualified_name(queue, self._task.name), value, None)
+        self._queues.add(queue)
 
     def _write(self, is_worker: bool) -> None:
         with suppress(Forbidden, ScopeDenied):

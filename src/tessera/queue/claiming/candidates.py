@@ -38,7 +38,7 @@ from tessera.queue.limits.rows import GroupedRow
 from tessera.queue.limits.shared_usage import SharedResources
 from tessera.queue.models import Claim, ClaimBatch
 from tessera.queue.rows import HeldSuspect, QueueRow, TaskRow
-from tessera.queue.state import briefs, lease_terms
+from tessera.queue.state import app_kinds, briefs, lease_terms
 from tessera.queue.state.lapses import read_lapse
 from tessera.storage.port import Transaction
 
@@ -72,7 +72,7 @@ class CandidateTasks(Struct):
         """Return the queue's next ready tasks, except those already assigned in this transaction."""
         ready = self._first_admitted(queue, filters, caller, request)
         runs_programs = request.runner in ("program", "swarm")
-        while runs_programs and (narrower := _without_python_tasks(self.tx, queue, filters, ready)):
+        while runs_programs and (narrower := _without_python_tasks(self.tx, queue, filters, request, ready)):
             filters = narrower
             ready = self._first_admitted(queue, filters, caller, request)
         return ready
@@ -249,14 +249,19 @@ class LimitCapacity(Struct):
 
 
 def _without_python_tasks(
-    tx: Transaction, queue: QueueRow, filters: Filters, ready: Sequence[TaskRow]
+    tx: Transaction, queue: QueueRow, filters: Filters, request: Claim, ready: Sequence[TaskRow]
 ) -> Filters | None:
-    """Return `filters` without the kinds of the Python tasks in `ready`, or None if there are none."""
+    """Return `filters` without the kinds of the Python tasks in `ready`, or None if there are none.
+
+    A claim that names its kinds is meant to handle them, so it only avoids tasks that an app has begun.
+    """
     rows = tx.all("with_python_history", serials=json_text([task.serial for task in ready])) if ready else []
-    if not rows:
-        return None
     serials = {row.value for row in rows}
     python_kinds = {task.kind for task in ready if task.serial in serials}
+    if not request.kinds:
+        python_kinds |= app_kinds.among(tx, queue.name, {task.kind for task in ready})
+    if not python_kinds:
+        return None
     if filters.kinds is None:
         kinds = {lane.kind for lane in tx.all("lanes_of_queue", queue=queue.queue)}
     else:
