@@ -146,3 +146,14 @@ def test_an_oversized_document_is_not_called_invalid(cli, monkeypatch, command, 
 def test_a_dry_run_rejects_what_the_real_run_rejects(cli, line, flags):
     for dry_run in (["--dry-run"], []):
         assert "line 2" in add(cli, "t.jsonl", f'{{"a": 1}}\n{line}\n', *dry_run, *flags, code=1).output
+
+
+def test_a_lone_kind_column_needs_a_choice_until_the_queue_has_that_kind(cli, store) -> None:
+    Path("pets.csv").write_text("name,kind\nRex,dog\n")
+    add = ("enqueue", "pets", "--file", "pets.csv")
+    assert "--format records" in cli(*add, code=2).stderr
+    assert store.count_tasks() == 0
+
+    assert "not input: kind" in cli(*add, "--format", "records").stderr
+    cli(*add)
+    assert [task.kind for task in store.tasks("pets").tasks] == ["dog", "dog"]

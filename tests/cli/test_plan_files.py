@@ -80,7 +80,7 @@ def test_repeated_columns_and_priority_words(cli, store) -> None:
 
     assert [(task.priority, task.brief) for task in map(store.task, result.stdout.split())] == [
         (1, {"Summary": "A", "Labels": ["x", "y"]}),
-        (0, {"Summary": "B", "Labels": ["z"], "Priority": "Soonish"}),
+        (0, {"Summary": "B", "Labels": ["", "z"], "Priority": "Soonish"}),
     ]
     assert "row 3: unknown priority 'Soonish'" in result.stderr
 

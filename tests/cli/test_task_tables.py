@@ -58,7 +58,9 @@ def test_a_table_is_the_same_however_it_was_saved(cli, store, saved) -> None:
     tasks = [store.task(task_id) for task_id in result.stdout.split()]
     assert [(task.task_id, task.priority, task.depends_on, task.brief) for task in tasks] == TASKS
     assert tasks[1].not_before is not None
-    assert re.fullmatch(r"Input fields, from the header in row \d: thread, due, note\n", result.stderr)
+    assert re.fullmatch(
+        r"Input fields, from the header in row \d: thread, due, note\nTask options.*\n", result.stderr
+    )
 
 
 @pytest.mark.parametrize("rows", ["unique_key,thread\nz,1\n", '{"unique_key": "z", "thread": "1"}'])

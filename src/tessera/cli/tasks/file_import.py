@@ -10,7 +10,7 @@ from __future__ import annotations
 import sys
 from collections import Counter
 from collections.abc import Generator, Iterable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from itertools import chain, islice
 from pathlib import Path
@@ -23,7 +23,7 @@ from tessera.cli.common.byte_streams import progress, size_of
 from tessera.cli.tasks import retries
 from tessera.cli.tasks.file_options import Reading
 from tessera.core.canonical_json import strict_json
-from tessera.core.errors import InvalidRequest
+from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import TASKS_PER_BATCH_MAX
 from tessera.core.runtime import real_runtime
 from tessera.core.states import state_word
@@ -147,6 +147,8 @@ class FileImport:
         if file.table is not None and not self._reading.words:
             names = visible(", ".join(file.table.brief_names)) or "none"
             _say(f"Input fields, from the header in row {file.table.header_row}: {names}")
+            if file.table.option_names:
+                _say(f"Task options, which are not input: {visible(', '.join(file.table.option_names))}")
         self._warn(file)
 
     def _warn(self, file: TaskFile) -> None:
@@ -243,10 +245,25 @@ class QueueImport(FileImport):
                 yield entry
 
     def _prepare(self, file: TaskFile, first: list[FileTask]) -> None:
+        if first and file.table is not None and file.table.has_doubtful_kind:
+            self._require_known_kind(first[0].task["kind"])
         super()._prepare(file, first)
         if file.table is not None and not self._importer.is_sheet:
             options.hint("Workers get these as JSON. To give a model only one column, use --column NAME.")
         self._create_queue()
+
+    def _require_known_kind(self, kind: str) -> None:
+        """Ask what a `kind` column means, unless the user or the queue's earlier tasks have settled that."""
+        if self._reading.format or self._reading.words or self._reading.mark:
+            return
+        with suppress(TesseraError):  # the queue may be new, or the API key may be unable to read it
+            if self._store.tasks(self._queue, kind=kind, limit=1).tasks:
+                return
+        raise click.UsageError(
+            f"the column `kind` could be data, or could choose each task's worker, as in {visible(kind)!r}.\n"
+            "If it is data that workers need, rename the column.\n"
+            f"If it has the tasks' kinds: {command_lines.repeated('--format', RECORDS)}"
+        )
 
     def _create_queue(self) -> None:
         if not self._reading.dry_run:

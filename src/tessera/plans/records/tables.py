@@ -13,7 +13,7 @@ from __future__ import annotations
 import csv
 import io
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Set
 from itertools import chain, islice
 from typing import Any, Final
@@ -138,6 +138,16 @@ class Table:
         """The names of the columns that become fields of each task's `brief` (its input)."""
         return list(dict.fromkeys(column.name for column in self.columns if column.field is None))
 
+    @property
+    def option_names(self) -> list[str]:
+        """The names of the columns that set a task's options, and so are not part of its input."""
+        return [column.name for column in self.columns if not column.is_input]
+
+    @property
+    def has_doubtful_kind(self) -> bool:
+        """True if there is a `kind` column, but no other column that only a file of tasks would have."""
+        return {column.field for column in self.columns} - {None, "priority"} == {"kind"}
+
     def filled_rows(self) -> Iterator[tuple[int, list[str]]]:
         """Yield the number and cells of each row below the header, skipping empty rows."""
         rows = (row for row in islice(self.rows, self.header_row, None) if any(row[1]))
@@ -184,8 +194,11 @@ class Table:
         self.check_width(number, cells)
         task: dict[str, Any] = dict(self._defaults)
         brief: dict[str, Any] = {}
+        repeated: dict[str, list[str]] = defaultdict(list)  # with the empty cells, which keep the positions
         for column in self.columns:
             cell = cells[column.index] if column.index < len(cells) else ""
+            if column.is_repeated:
+                repeated[column.name].append(cell)
             if not cell:
                 continue
             try:
@@ -193,7 +206,8 @@ class Table:
                 if column.name == NO_VALUE:
                     raise ValueError(f"its name is a formula without a result: {HOW_TO_CALCULATE}")
                 if column.is_repeated:
-                    brief.setdefault(column.name, []).append(cell)
+                    values = brief.setdefault(column.name, [])
+                    values += repeated[column.name][len(values) :]
                 elif column.field is None:
                     brief[column.name] = cell
                 elif column.field == "priority" and _WORD.search(cell):
