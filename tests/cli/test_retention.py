@@ -43,8 +43,8 @@ def test_a_proof_leads_to_a_root_that_was_published_earlier(cli, store) -> None:
     assert (
         "this task was removed later" in cli("retention", "proof", "late-7", "--root", "early", code=1).stderr
     )
-    for size, expected in ((298, "--root file does not match"), (900, "exceeds the 599 entries")):
-        Path("forged").write_text(Path("early").read_text().replace("\n299\n", f"\n{size}\n"))
+    for size, expected in ((298, "--root file does not match"), (900, "exceeds the 600 entries")):
+        Path("forged").write_text(Path("early").read_text().replace("\n300\n", f"\n{size}\n"))
         assert expected in cli("retention", "proof", "early-7", "--root", "forged", code=1).stderr
     cli("retention", "proof", "early-7", "--root", "verify.py", code=2)
     for encoding in ("utf-8-sig", "utf-16"):

@@ -439,13 +439,14 @@ def test_an_erased_task_leaves_its_row_without_an_answer(cli):
 
 def test_rows_outlast_retention(cli):
     add(cli)
-    work(cli)
+    for _ in range(2):
+        cli("work", "q", "--once", "--", "cat")
     cli("retention", "set", "tasks", "q", "0", "--yes")
     cli("retention", "run")
     assert [(row[3], row[5]) for row in exported(cli)[1:]] == [
         ("", "no task"),
         ("", "no task"),
-        ("THREE", "done"),
+        ("", "queued"),
     ]
 
 

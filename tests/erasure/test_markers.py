@@ -74,7 +74,7 @@ def test_erasing_finds_what_retention_has_left(url, tenants):
     gone, kept = tenants
     store = gone.store
     world = gone.world
-    kept.use_resources()  # retention keeps the newest task
+    kept.use_resources()
     for alert in store.alerts().alerts:
         store.dismiss_alert(alert.alert_id)
     world.pass_seconds(61)

@@ -71,7 +71,7 @@ def workflow(harness):
 
 def expire(harness):
     """Remove the finished tasks, and leave as much of them as an upgraded store can have."""
-    done(harness)  # retention keeps the newest task
+    done(harness)
     harness.world.pass_seconds(1)
     harness.store.set_retention("tasks", "q", 0)
     with leaving_dead_ends():

@@ -132,8 +132,8 @@ class Scenario:
         self.ids["generated"] = store.enqueue(queue="removed", kind="k", brief={})
         store.cancel(self.ids["generated"], "not needed")
         self.submit(self.lease("hollow", "emptied"), "hollow-key")
-        self.lease("orphan", "work", depends_on=["gone"])
-        store.cancel_tasks(["orphan"], "lost")  # the newest task stays
+        self.lease("orphan", "emptied", depends_on=["gone"])  # a queue that keeps its tasks
+        store.cancel_tasks(["orphan"], "lost")
         for version in range(4):
             store.put_record("facts", "trimmed", {"n": version}, version or None)
             store.put_object("kits", "trimmed", b"draft %d" % version, expected_version=version or None)

@@ -160,7 +160,7 @@ def continues(copy: Scenario) -> None:
     assert store.publish_feed("trimmed", None).cursor == 6
     assert [hit.ref for hit in store.search_nouns("polish")] == ["docs/guide"]
     store.set_retention("tasks", "emptied", 0)
-    assert store.remove_expired() == 2
+    assert store.remove_expired() == 3
     assert store.submit("hollow", 1, None, "hollow-key").replayed
 
 
@@ -361,7 +361,7 @@ def test_retention_during_an_export(store: Tessera, world: World, tmp_path: Path
     store.set_retention("tasks", "q", 0)
     store.remove_expired()
     lines += export
-    assert Counter(line["type"] for line in body(lines)) == {"queue": 1, "task": 6, "removed": 6}
+    assert Counter(line["type"] for line in body(lines)) == {"queue": 1, "task": 5, "removed": 7}
     with tessera.open(str(tmp_path / "copy.db"), runtime=world.runtime()) as copy:
         assert copy.import_lines(lines).passed_over == {}
         assert copy.removed_task(ids[5]).receipts[0].state == "cancelled"

@@ -42,7 +42,7 @@ def end(store: Tessera, kind: str, key: str, queue: str = "q", *, ok: bool = Tru
 
 
 def remove_ended(store: Tessera, newest: str) -> None:
-    """Remove the finished tasks of `q`, after adding one that retention keeps because it is the newest."""
+    """Remove the finished tasks of `q`, after adding and finishing one more."""
     put(store, newest)
     end(store, newest, newest)
     store.set_retention("tasks", "q", 0)

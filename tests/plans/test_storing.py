@@ -251,10 +251,8 @@ def test_requeued_and_removed_tasks_count_as_done(lists: Lists) -> None:
     assert lists.up(text) == {"queued": 1}
     lists.work()
     assert lists.up(text) == {"done": 1}
-    lists.store.enqueue(queue="q", kind="task", brief={})  # the newest task and result are always kept
-    lists.work()
     lists.store.remove_expired()
-    assert [task.brief for task in lists.store.tasks("q").tasks] == [{}]
+    assert lists.store.tasks("q").tasks == []
     assert lists.up(text + "- [ ] B after=a\n") == {"done": 1, "new": 1}
     assert lists.work() == ["B"]
 

@@ -52,7 +52,7 @@ def costs_by_worker(store: tessera.Tessera) -> dict[str, float]:
 def test_costs_name_the_worker_before_and_after_retention(harness: StoreHarness) -> None:
     assert costs_by_worker(harness.store) == COSTS
 
-    harness.enqueue()  # retention always keeps the newest task
+    harness.enqueue()
     harness.store.set_retention("tasks", "q", 1)
     harness.world.pass_seconds(2 * DAY_SECONDS)
     harness.store.remove_expired()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 import subprocess
 import sys
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -131,7 +132,7 @@ def test_a_proof_is_checked_without_tessera(proved: Path, language: str) -> None
         + "\nFAILED the result of t300 (fencing token 1) matches no receipt in the proof: "
         "the result was altered, or the proof is for another task\n",
     )
-    changed.write_text(root.read_text().replace("\n599\n", "\n598\n"))
+    changed.write_text(root.read_text().replace("\n600\n", "\n598\n"))
     assert run_verifier(proof, "--root", changed) == (
         1,
         "FAILED the root's signature does not match the public key\n",
@@ -151,10 +152,10 @@ def test_verify_compares_kept_roots(proved: Path) -> None:
     kept = (proved / "root.txt").read_text()
     done(harness)
     harness.store.remove_expired()
-    assert harness.store.retention().receipts == 600
+    assert harness.store.retention().receipts == 601
     assert harness.store.verify(roots=[kept]).findings == []
     with pytest.raises(InvalidRequest):
-        harness.store.verify(roots=[kept.replace("\n599\n", "\n1\n")])
+        harness.store.verify(roots=[kept.replace("\n600\n", "\n1\n")])
     raw = open_sqlite(harness.path)
     raw.execute("update removed_tasks set at = at + 1 where leaf = 300")
     found = [(one.thing, one.check) for one in harness.store.verify(roots=[kept]).findings]
@@ -219,7 +220,7 @@ def _ending(store: Tessera) -> object:
     """Return the data that remains after removal."""
     versions = store.record_history("facts", "k").versions, store.object_history("nouns", "k").versions
     kept = [line.leaf for line in store.removed_task("a").receipts]
-    return versions, store.poll_feed("f").items, kept, store.results("b")[0].output, store.counts().queues
+    return versions, store.poll_feed("f").items, kept, store.counts().queues
 
 
 def test_refusals(harness: StoreHarness) -> None:
@@ -242,7 +243,7 @@ def test_refusals(harness: StoreHarness) -> None:
     for task_id in ("a", "b"):
         done(harness, task_id=task_id)
     store.set_retention("tasks", "q", 0)
-    assert store.remove_expired() == 1
+    assert store.remove_expired() == 2
     refused(harness, "forbidden", keyed.removed_task, "a")
     store.define_workspace("ws_a", "A")
     store.assign_queue("ws_a", "other")
@@ -261,7 +262,6 @@ def test_a_family_of_several_pages_is_removed_whole_or_not_at_all(harness: Store
         children = [{"brief": {}, "kind": "leaf", "queue": queue} for queue in queues]
         store.fan_out(lease.task_id, lease.fencing_token, children)
     store.cancel(root.task_id, "enough")
-    store.enqueue(queue="q", kind="newest", brief={})
     store.set_retention("tasks", "q", 1)
     harness.world.pass_seconds(2 * DAY)
     assert store.remove_expired() == 0
@@ -270,3 +270,18 @@ def test_a_family_of_several_pages_is_removed_whole_or_not_at_all(harness: Store
 
     assert store.remove_expired() == 1 + 3 + 451
     assert store.verify().ok
+
+
+def test_the_newest_task_expires_and_its_numbers_are_not_reused(harness: StoreHarness) -> None:
+    harness.store.set_retention("tasks", "q", 1)
+    numbers = []
+    for _ in range(2):
+        done(harness)
+        with closing(open_sqlite(harness.path)) as raw:
+            numbers += map(tuple, raw.execute("select serial, result from results"))
+        harness.world.pass_seconds(2 * DAY)
+        assert harness.store.remove_expired() == 1
+    (serial, result), (next_serial, next_result) = numbers
+    assert next_serial > serial
+    assert next_result > result
+    assert harness.store.verify().ok

@@ -174,7 +174,7 @@ def test_erased_and_expired_tasks_are_not_found(store, world):
     store.erase_tasks(["solved", "failed"])
     assert refs(store, "libvips gallery memory") == ["kept"]
 
-    finish(store, "newest", {})  # retention always keeps this one
+    finish(store, "newest", {})
     store.set_retention("outputs", "q", days=1)
     world.pass_seconds(3 * 86_400)
     store.remove_expired()

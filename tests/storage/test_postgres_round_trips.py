@@ -293,7 +293,7 @@ def test_an_id_stays_taken_after_retention(dsn):
         other.set_retention("tasks", "q", 1)
         lease = warmed(store)
         other.submit(lease.task_id, lease.fencing_token, None, "key")
-        other.submit(other.claim("q", "w").task_id, 1, None, "newest")  # which is always kept
+        other.submit(other.claim("q", "w").task_id, 1, None, "newest")
         world.pass_seconds(3 * 86_400)
         other.remove_expired()
         assert store.removed_task(lease.task_id)

@@ -129,7 +129,7 @@ def _delete_tasks(
     runtime.crash_point("erase_tasks.read")
 
     if deletion is not None:
-        deletion.write(tx, may_be_newest=True)
+        deletion.write(tx)
     resources.remove_idle(tx)
     dead_ends.remove(tx, tombstones)
     for serial in sorted(unretriable):

@@ -167,7 +167,7 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
     runtime.crash_point("remove_tasks.read")
 
     if deletion is not None:
-        deletion.write(tx, may_be_newest=bool(dead_ids))
+        deletion.write(tx)
         dead_ends.remove(tx, tombstones)
         if kept_owners:
             tx.save_all("add_owner", kept_owners)

@@ -65,16 +65,12 @@ where not exists (select 1 from json_rows(:cutoffs) c where (c.value ->> 0)::big
 -- name: tasks_referenced
 -- row: Scalar
 -- The given finished tasks (a JSON array of serials) that cannot be removed yet: they have an open alert,
--- back a workspace claim, hold a unique key, or have the highest task or result number, from which the next
--- is derived. The last reason does not keep a dead task, whose error searches would show.
+-- back a workspace claim or hold a unique key.
 select c.serial as value from json_each(:serials) j cross join claims c on c.serial = j.value::bigint
 union select u.serial from json_each(:serials) j cross join unique_keys u on u.serial = j.value::bigint
   cross join tasks t on t.serial = u.serial and t.updated_at + u.after_end > :now
 union select m.serial from alerts a cross join alert_tasks m on m.alert_id = a.alert_id
-  where a.closed_at is null and m.serial in integers(:serials)
-union select t.serial from tasks t where t.serial = (select max(serial) from tasks) and t.state <> 4
-union select t.serial from results r cross join tasks t on t.serial = r.serial
-  where r.result = (select max(result) from results) and t.state <> 4;
+  where a.closed_at is null and m.serial in integers(:serials);
 
 -- name: still_waiting
 -- row: WaiterRow

@@ -68,13 +68,12 @@ class TaskDeletion:
             alerts_quoting(tx, serials, task_ids) if "alert_tasks" in self._tables_with_rows else []
         )
 
-    def write(self, tx: Transaction, *, may_be_newest: bool) -> None:
-        """Delete the tasks. Set `may_be_newest` if they can include the store's last task or result."""
+    def write(self, tx: Transaction) -> None:
+        """Delete the tasks."""
         serials = serials_of(self._tasks)
         today = tx.now // removed_tasks.DAY_US
         self.receipts.write(tx)
-        if may_be_newest:
-            tx.write("remember_last_numbers")
+        tx.write("remember_last_numbers")
         for task_id in self._emptied:
             tx.write("date_removed_task", task=removed_tasks.packed(task_id).hex(), day=today)
         for cost in self._costs:

@@ -278,8 +278,6 @@ def test_retention_keeps_a_duplicate_as_long_as_its_survivor(echo, store, db, wo
     expire()
     outputs(echo)
     assert duplicate.result(timeout=0) == "survivor"
-    newest = echo.enqueue("retention keeps the newest task")
-    outputs(echo)
     expire()
     with pytest.raises(NotFound, match="retention"):
         duplicate.state()
@@ -287,7 +285,7 @@ def test_retention_keeps_a_duplicate_as_long_as_its_survivor(echo, store, db, wo
         echo.options(connection=db).enqueue("x", task_id="survivor", queue="other")
     db.commit()
     expire()
-    assert [task.task_id for task in store.tasks().tasks] == [newest.task_id]
+    assert store.tasks().tasks == []
 
 
 @pytest.mark.parametrize("mode", ["disable", "require", "verify-full"])

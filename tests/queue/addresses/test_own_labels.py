@@ -72,9 +72,6 @@ def test_tasks_and_their_remaining_costs_are_exported_with_their_labels(team, la
     team.ok(lease)
     assert store.export_entries("tasks").entries[0]["labels"] == labels
 
-    newest = team.leased()  # retention keeps it
-    store.record_steps(newest.task_id, 1, [{"key": "a", "name": "ask", "model": "large", "cost_usd": 1}])
-    team.ok(newest)
     team.world.pass_seconds(86_400)
     store.set_retention("tasks", "q", 0)
     store.remove_expired()

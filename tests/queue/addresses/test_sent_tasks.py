@@ -70,7 +70,6 @@ def test_a_key_reaches_only_its_queues_and_kinds(harness):
 def test_retention_waits_until_a_result_is_read(team):
     store = team.store
     team.ok(team.leased(sender="lead", task_id="t"), "found")
-    team.ok(team.leased())  # retention keeps the newest task
     team.world.pass_seconds(61)
     store.set_retention("outputs", "q", 0)
     store.set_retention("tasks", "q", 0)
@@ -80,7 +79,7 @@ def test_retention_waits_until_a_result_is_read(team):
     store.mark_sent_tasks("lead", ["t"], unread=False)
     team.world.pass_seconds(86_400)
     store.remove_expired()
-    assert store.count_tasks() == 1
+    assert store.count_tasks() == 0
 
 
 @on_every_engine

@@ -30,7 +30,7 @@ def harness(request, tmp_path) -> Iterator[StoreHarness]:
 
 
 def expire(harness, what="tasks", queue="q", days=0):
-    """Run retention. The store always keeps its newest task and result, so add those elsewhere first."""
+    """Run retention, after finishing a task in another queue."""
     harness.ok(harness.leased("newest"))
     harness.store.set_retention(what, queue, days)
     harness.store.remove_expired()

@@ -69,7 +69,7 @@ def check_counts(store: tessera.Tessera, ui: UiClient) -> None:
     store.cancel(retry(other), "nor now")
     agree(done=1, cancelled=1)
     other = retry(other)
-    fail_next(store, "jobs")  # retention keeps the task with the newest result
+    fail_next(store, "jobs")
     retry(other)
     store.set_retention("tasks", "*", 0)
     assert store.remove_expired()

@@ -178,7 +178,7 @@ def retention_of_tasks(fixture: QueueFixture, size: int) -> None:
     """Outputs, events and tasks are removed in turn. The ids stay taken."""
     ids = fixture.submit(fixture.leased(size))
     other = fixture.with_queue(f"{fixture.queue}-other")
-    other.submit(other.leased(1))  # retention keeps the store's newest task and result
+    other.submit(other.leased(1))
     fixture.world.pass_seconds(1)
     for what in ("outputs", "events", "tasks"):
         fixture.store.set_retention(what, fixture.queue, 0)

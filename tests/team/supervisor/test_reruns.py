@@ -28,7 +28,7 @@ ALL = FIRST + "- [ ] B id=b after=a\n- [ ] C after=b\n- [ ] D\n"
 def remove_finished(store: tessera.Tessera, queue: str) -> None:
     """Let retention remove the tasks of a team's queue."""
     store.define_queue("other")
-    store.enqueue(queue="other", kind="task", brief={})  # the newest task and result are always kept
+    store.enqueue(queue="other", kind="task", brief={})
     lease = store.claim("other", "w")
     store.submit(lease.task_id, lease.fencing_token, {}, lease.task_id)
     for name in (f"{queue}.landing", queue):

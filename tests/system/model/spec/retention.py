@@ -194,13 +194,12 @@ def _require_progress(model: Model, groups: list[set[Task]]) -> None:
     """Require that each group which nothing holds has shrunk. Its rest may go with a later sweep."""
     require(not _expired_versions(model), "expired record versions are removed", _expired_versions(model))
     require(not expired_streams(model), "expired transcripts are removed", expired_streams(model))
-    newest = {*list(model.tasks)[-1:], *(result.task_id for result in list(model.results.values())[-1:])}
     for group in groups:
         if any(task.task_id in model.removed for task in group):
             continue
         key_ends = [after(task.ended_at, task.unique.seconds) for task in group if task.unique]
         if all(_task_expired(model, task) for task in group) and max(key_ends, default=0) <= model.now:
-            require(any(task.task_id in newest for task in group), "expired tasks are removed", group)
+            require(not group, "expired tasks are removed", group)
         if all(_task_expired(model, task, "outputs") and task.state != "dead" for task in group):
             kept = [task for task in group if task.success and not task.success.emptied]
             require(not kept, "expired outputs are removed", kept)
