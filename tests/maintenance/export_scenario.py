@@ -271,6 +271,7 @@ class Scenario:
     def _settings(self) -> None:
         store = self.store
         store.define_queue("idle", weight=3, lease_seconds=99, paused=True, max_crashes=2, turns_by="tenant")
+        store.define_queue("work", lease_seconds=600)  # the default, chosen explicitly
         store.set_instructions("work", "Be brief.")
         store.set_instructions("work", "Test first.", kind="k")
         store.define_limit("work", at_once=9, per_minute=99)

@@ -94,6 +94,7 @@ def test_the_scenario_uses_every_column(original: Original) -> None:
     assert unused == {
         *(f"{table}.is_indexed" for table in ("results", "notes", "feed_items")),  # the index is rebuilt
         "tasks.lapse",  # omitted with the leases
+        "tasks.app_attempts",  # the next claim sets it
         "queues.workspace_id",
         "tasks.requirement",
         "counts.leased",  # omitted on purpose
