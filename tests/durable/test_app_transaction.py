@@ -155,6 +155,15 @@ def test_known_problems_raise_and_leave_the_transaction_usable(echo, db):
     assert duplicate.result(timeout=0) == first.result(timeout=0)
 
 
+def test_key_order_is_kept_outside_the_payload_that_the_last_release_reads(store, db):
+    task = tessera.App(store).task(lambda fields: list(fields), name="keys")
+    handle = task.options(connection=db).enqueue({"b": 1, "a": 2})
+    assert "layout" not in db.execute("select payload from inbox").fetchone()[0]
+    db.commit()
+    task.app.worker().run_once()
+    assert handle.result(timeout=0) == ["b", "a"]
+
+
 def test_a_task_needs_a_failed_one_or_only_comes_after_it(echo, store, db):
     failed = echo.enqueue("backup")
     failed.cancel()

@@ -209,7 +209,7 @@ delete from limit_states where queue = :queue and resource = :resource and kind 
 -- name: undeliverable_tasks
 -- row: InboxRow
 -- The rows of the inbox that will never enter a queue.
-select number, task_id, payload, key_id, created_at, action, problem from inbox where action is null order by number;
+select number, task_id, payload, key_id, created_at, action, problem, layout from inbox where action is null order by number;
 
 -- name: alerts_of_removed_tasks
 -- row: AlertRow

@@ -1,4 +1,4 @@
--- Version 55 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
+-- Version 56 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
 -- Times are integer microseconds since the Unix epoch. States, effects, wait reasons and event types are
 -- indexes into the tuples in states.py and names.py. A task's `serial` is internal, unlike its `task_id`.
 
@@ -1157,7 +1157,9 @@ create table inbox (
   key_id text,
   created_at integer not null,
   action text default 'enqueue',
-  problem text
+  problem text,
+  -- Apart from the payload, because the previous release rejects a field that it does not know.
+  layout text
 ) strict;
 
 -- When a worker last announced itself with an API key that was about to expire. An idle worker leaves no other trace.

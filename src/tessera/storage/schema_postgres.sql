@@ -1,4 +1,4 @@
--- Version 55 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
+-- Version 56 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
 -- Tables and columns match `schema.sql`, which explains more of them, except where noted.
 -- There are no foreign keys: operations check references, and `tessera verify` audits them.
 
@@ -1218,7 +1218,9 @@ create table inbox (
   key_id text collate "C",
   created_at bigint not null,
   action text default 'enqueue',
-  problem text
+  problem text,
+  -- Apart from the payload, because the previous release rejects a field that it does not know.
+  layout text collate "C"
 );
 
 -- When a worker last announced itself with an API key that was about to expire. An idle worker leaves no other trace.

@@ -119,7 +119,8 @@ def _plan_tasks(
     rejected: list[InboxRow] = []
     for row in rows:
         try:
-            specs[row] = replace(decode(row.payload.encode(), TaskSpec), task_id=row.task_id)
+            spec = decode(row.payload.encode(), TaskSpec)
+            specs[row] = replace(spec, task_id=row.task_id, layout=row.layout or "")
         except InvalidRequest as error:
             rejected.append(_failed(row, error.detail))
     errors: dict[int, str] = {}
@@ -181,7 +182,7 @@ def _with_substitutes(
     for row in rejected:
         with suppress(msgspec.MsgspecError):
             spec = msgspec.json.decode(row.payload, type=KnownFields)
-            spec = replace(spec, depends_on=[], after=[], needs=[])
+            spec = replace(spec, depends_on=[], after=[], needs=[], layout=row.layout or "")
             spec = replace(spec, unique_key=None, unique_until=None, unique_seconds=0)
             specs.append(
                 replace(spec, task_id=row.task_id, delay_seconds=DELAY_SECONDS_MAX, cancel_after_seconds=0)

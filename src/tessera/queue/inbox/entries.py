@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 import msgspec
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from tessera.access import api_keys, grants
@@ -108,6 +108,7 @@ class Entry(Struct, frozen=True):
     created_at: int | None
     action: str | None = ENQUEUE
     problem: str | None = None
+    layout: str | None = None
 
 
 def validate(batch: Sequence[TaskSpec]) -> None:
@@ -155,12 +156,13 @@ def entry(snapshot: StoreSnapshot, runtime: Runtime, caller: Caller, spec: TaskS
         for field in ("depends_on", "after", "needs")
         if (task_ids := getattr(spec, field))
     }
-    stored = replace(spec, **dependencies)
+    stored = replace(spec, **dependencies, layout=UNSET)
     return Entry(
         task_id=spec.task_id or runtime.new_id("t_"),
         payload=msgspec.json.encode(stored).decode(),
         key_id=caller.key_id,
         created_at=runtime.now_us() if runtime.scripted else None,
+        layout=spec.layout or None,
     )
 
 

@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class InboxRow(Row, frozen=True):
-    """A task that an application has committed. `payload` is its `TaskSpec` as JSON."""
+    """A task that an application has committed. `payload` is its `TaskSpec` as JSON, without `layout`."""
 
     number: int
     task_id: str
@@ -15,3 +15,4 @@ class InboxRow(Row, frozen=True):
     created_at: int
     action: str | None  # what `delivery.py` does next: "enqueue", "fail" or "cancel"; None for nothing
     problem: str | None  # why the task cannot be enqueued, or what must be created first
+    layout: str | None

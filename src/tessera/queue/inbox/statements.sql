@@ -11,16 +11,16 @@ select (select number from inbox where {is_pending_in_inbox} order by number des
 -- name: inbox_page
 -- row: InboxRow
 -- Get the first rows that need an action: at most `limit`, and one more than fit in `bytes`.
-select number, task_id, payload, key_id, created_at, coalesce(action, 'enqueue') as action, problem from (
-  select number, task_id, payload, key_id, created_at, action, problem,
+select number, task_id, payload, key_id, created_at, coalesce(action, 'enqueue') as action, problem, layout from (
+  select number, task_id, payload, key_id, created_at, action, problem, layout,
     sum(length(cast(payload as blob))) over (order by number) - length(cast(payload as blob)) as bytes_before
   from inbox where {is_pending_in_inbox} order by number limit :limit) i
 where bytes_before < :bytes order by number;
 
 -- name: add_inbox_row
 -- Add a row to the inbox of a test's store.
-insert into inbox (task_id, payload, key_id, created_at, action, problem)
-values (:task_id, :payload, :key_id, :created_at, :action, :problem);
+insert into inbox (task_id, payload, key_id, created_at, action, problem, layout)
+values (:task_id, :payload, :key_id, :created_at, :action, :problem, :layout);
 
 -- name: save_inbox_row
 -- Save what remains to be done about a task that cannot run.

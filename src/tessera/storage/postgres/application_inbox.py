@@ -108,10 +108,10 @@ with given as (
   where g.database = current_database()
     and not exists (select from {schema}.meta where name = 'store_id' and words <> g.store_id)),
 inserted as (
-  insert into {schema}.inbox (task_id, payload, key_id, created_at, action, problem)
-  select e.task_id, e.payload, e.key_id, coalesce(e.created_at, {now}), e.action, e.problem
+  insert into {schema}.inbox (task_id, payload, key_id, created_at, action, problem, layout)
+  select e.task_id, e.payload, e.key_id, coalesce(e.created_at, {now}), e.action, e.problem, e.layout
   from given, json_to_recordset(given.entries)
-    e (task_id text, payload text, key_id text, created_at bigint, action text, problem text))
+    e (task_id text, payload text, key_id text, created_at bigint, action text, problem text, layout text))
 select cast(pg_notify(channel, notice) as text) from given"""
 
 
