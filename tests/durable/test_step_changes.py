@@ -111,9 +111,10 @@ def test_a_later_step_gets_the_settings_of_a_client_but_no_credential_is_stored(
         )
 
     def flow(context):
-        def choose(held):
+        def choose(held, account):
             client = held.client if is_wrapped else held
-            client.headers.update({"X-Account": "acme", "Authorization": "Basic c2VzYW1l"})
+            client.headers.update({"X-Account": account, "Authorization": "Basic c2VzYW1l"})
+            client.headers["X-Session"] = "token".upper()
             del client.headers["Accept"]
             client.params = {"tag": ["a", "b"], "api_key": "c2VzYW1l"}
             client.base_url = "http://127.0.0.1/acme/"
@@ -123,7 +124,7 @@ def test_a_later_step_gets_the_settings_of_a_client_but_no_credential_is_stored(
 
         with httpx.Client(transport=httpx.MockTransport(echo)) as client:
             held = SimpleNamespace(client=client) if is_wrapped else client
-            context.step("choose", choose, held)
+            context.step("choose", choose, held, "acme")
             context.sleep(1)
             return context.step("fetch", fetch, held)
 
@@ -131,7 +132,8 @@ def test_a_later_step_gets_the_settings_of_a_client_but_no_credential_is_stored(
     pipeline.run(1)
 
     assert pipeline.result == ["http://127.0.0.1/acme/orders?tag=a&tag=b", "acme", None]
-    assert "c2VzYW1l" not in str(pipeline.store.steps(pipeline.task.task_id))
+    stored = str(pipeline.store.steps(pipeline.task.task_id))
+    assert [secret for secret in ("c2VzYW1l", "TOKEN") if secret in stored] == []
 
 
 def test_the_bookkeeping_of_a_client_is_no_change(pipeline, caplog):

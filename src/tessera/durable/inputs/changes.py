@@ -139,8 +139,11 @@ class Changes:
                         required.append([label, path, "require", attribute])
         return self._dump(required, repeatable) if repeatable else None
 
-    def describe(self, event: End) -> None:
-        """Add the changes that a replay cannot repeat to a step's outcome. Call `find` first."""
+    def describe(self, event: End, disclosed: Callable[[], str]) -> None:
+        """Add the changes that `find` has not returned to a step's outcome. Call `find` first.
+
+        `disclosed` returns the text from which the settings of HTTP clients may be recorded.
+        """
         objects = self._run.objects
         origins: dict[str, str] = {}
         for label, snapshot in self._watched.items():
@@ -160,6 +163,7 @@ class Changes:
                 event.positions = (event.positions or {}) | {label: position}
         for label, earlier in self._settings.items():
             settings = http_clients.changes(self._watched[label].unread, earlier)
+            settings = [each and http_clients.storable(each, disclosed()) for each in settings]
             if any(settings):
                 event.settings = (event.settings or {}) | {label: settings}
         event.lost = dict(self.lost) or None

@@ -1,7 +1,8 @@
 """Record how a step configures an HTTP client, so that a replay can configure its new client alike.
 
 A client's *settings* are its headers, query parameters and base URL, under names such as "header x-account".
-Credentials are left out, because a history appears in the API and in exports.
+A history appears in the API and in exports, and any header may hold a session's token. So a value
+is recorded only if it is already *disclosed*, in the step's stored inputs or in its source code.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from collections.abc import Sequence
 from functools import lru_cache
 from itertools import compress
 from typing import Any, Final
-from urllib.parse import parse_qs, urlencode
+from urllib.parse import parse_qs, parse_qsl, urlencode
 
 from tessera.core.secret_names import holds_secret
 from tessera.durable.stored import credentials
@@ -26,12 +27,22 @@ def settings_of(objects: Sequence[Any]) -> list[Settings]:
 
 
 def changes(objects: Sequence[Any], earlier: list[Settings]) -> list[Settings]:
-    """Return for each client the settings that differ from the `earlier` ones, except credentials."""
+    """Return for each client the settings that differ from the `earlier` ones."""
     found = []
     for before, after in zip(earlier, settings_of(objects), strict=True):
-        changed = [name for name in before | after if before.get(name) != after.get(name)]
-        found.append({name: after.get(name) for name in changed if not _is_secret(name, after.get(name))})
+        found.append(
+            {name: after.get(name) for name in before | after if before.get(name) != after.get(name)}
+        )
     return found
+
+
+def storable(settings: Settings, disclosed: str) -> Settings:
+    """Return the settings whose values occur in the `disclosed` text, except credentials."""
+    return {
+        name: value
+        for name, value in settings.items()
+        if all(part in disclosed for part in _parts(name, value)) and not _is_secret(name, value)
+    }
 
 
 def apply(objects: Sequence[Any], recorded: list[Settings]) -> None:
@@ -84,6 +95,15 @@ def _parameters(client: Any) -> dict[str, Any]:
         return {name: values for name, values in parameters.items() if values is not None}
     query = urlencode(parameters) if isinstance(parameters, list) else str(parameters)
     return parse_qs(query, keep_blank_values=True)
+
+
+def _parts(name: str, value: str | None) -> list[str]:
+    """Return the texts that the program has given for a setting."""
+    if value is None:
+        return []
+    if name.startswith("parameter "):
+        return [text for _, text in parse_qsl(value)]
+    return [value.rstrip("/")]
 
 
 def _is_secret(name: str, value: str | None) -> bool:

@@ -494,10 +494,15 @@ class StepCall(Call):
         self._take_output(entry)
         return entry, result
 
+    def _disclosed(self) -> str:
+        """Return the step's inputs as they are stored for people to read, and its function's literals."""
+        code = getattr(self._function.func, "__code__", None)
+        return f"{self._columns.get('input') or ''} {code and code.co_consts}"
+
     def _append(self, event: entries.Outcome, output: Any, error: BaseException | None = None) -> Entry:
         """Append a try's entry with its duration and costs, and end or reset its stream."""
         if isinstance(event, entries.End):
-            self._changes.describe(event)
+            self._changes.describe(event, self._disclosed)
             event.secrets = (event.secrets or {}) | recorded_secrets.in_changes(self, event.changes) or None
             event.call.check = self._changes.check(has_key=bool(self.explicit))
         *other_costs, own_cost = self._meter.close() or [{}]  # a row has only one model
