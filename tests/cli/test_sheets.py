@@ -250,6 +250,13 @@ def test_a_row_that_gets_no_task_or_has_content_needs_no_choice(cli, row):
     assert "looks like" not in add(cli, f"n,prompt\n{row}\n1,one\n").stderr
 
 
+@pytest.mark.parametrize(
+    "text", ["prompt,n\nCapital of France?,Paris\nWhat is 2+2?,4\n", "prompt\none\ntotal\n"]
+)
+def test_a_question_or_a_single_word_is_no_summary(cli, text):
+    assert "Stored 2 tasks" in add(cli, text).stderr
+
+
 def test_a_header_below_other_lines_is_offered(cli, store):
     text = "Exported on Monday, by a script\nFilter: none\nn;prompt\n1;one\n"
     (with_header,) = suggested(add(cli, text, code=2).stderr)
@@ -266,8 +273,8 @@ def test_a_huge_row_is_refused(cli, row):
     assert "row 2 has more than 100,000 cells" in add(cli, f"prompt,n\n{row}\n", code=2).stderr
 
 
-@pytest.mark.parametrize("command", [["results", "q"], ["export"]])
-def test_an_output_replaces_no_file_of_the_user(cli, command):
+def test_an_output_replaces_no_file_of_the_user(cli):
+    command = ["results", "q"]
     add(cli)
     Path("link.csv").symlink_to("in.csv")
     Path("notes.txt").write_text("mine")

@@ -21,6 +21,7 @@ _TOTAL: Final = re.compile(
     r"(?i)(?:(?:grand |sub-?)?total[es]?|sum|summe|gesamt|average|合計|合计|итого) ?:?"
 )
 _NO_NUMBER: Final = re.compile(r"(?i)[-\u2013\u2014?]*|#?n/?a|nan|none|null|unknown|tb[cd]")
+_SENTENCE: Final = re.compile(r"\w[?!\uff1f]$|\w+ \w+ \w+")
 _LABEL_CHARS_MAX: Final = 24  # a longer cell has content of its own
 _NUMBERS_SHOWN_MAX: Final = 10
 
@@ -93,12 +94,14 @@ def is_row_of_units(cells: list[str], *, below: list[str]) -> bool:
     """Return True if the first row has only words, such as "kg", where the row below it has numbers."""
     above_numbers = [cell for cell, other in zip(cells, below, strict=False) if NUMBER.fullmatch(other)]
     units = "".join(cell for cell in above_numbers if not _NO_NUMBER.fullmatch(cell))
-    return bool(units) and not re.search("[0-9]", units) and _has_only_labels(cells)
+    has_sentence = any(_SENTENCE.search(cell) for cell in cells)
+    return bool(units) and not re.search("[0-9]", units) and _has_only_labels(cells) and not has_sentence
 
 
 def is_row_of_totals(cells: list[str]) -> bool:
-    """Return True if a row starts with a word such as "Total"."""
-    return bool(_TOTAL.fullmatch(next(filter(None, cells), ""))) and _has_only_labels(cells)
+    """Return True if a row starts with a word such as "Total", and has more than that."""
+    first, *others = [*filter(None, cells)] or [""]
+    return bool(others and _TOTAL.fullmatch(first)) and _has_only_labels(cells)
 
 
 def _has_only_labels(cells: list[str]) -> bool:
