@@ -391,7 +391,7 @@ class App(BaseApp):
             parallel: The maximum number of tasks that run concurrently.
             grace_seconds: How long running steps get to finish when the worker stops.
             once: Wait for one task, process it and return.
-            drain: Return when the queues have no ready, leased or waiting tasks.
+            drain: Return when the queues have no unfinished tasks that a running worker could finish.
 
         Raises:
             TesseraError: The store is not set up, or a claim failed permanently.
@@ -420,7 +420,7 @@ class App(BaseApp):
             parallel: The maximum number of tasks that run concurrently.
             grace_seconds: How long running steps get to finish when the worker stops.
             once: Wait for one task, process it and return.
-            drain: Return when the queues have no ready, leased or waiting tasks.
+            drain: Return when the queues have no unfinished tasks that a running worker could finish.
 
         Raises:
             TesseraError: The store is not set up, or a claim failed permanently.

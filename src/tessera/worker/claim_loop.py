@@ -161,7 +161,7 @@ class WorkerRun:
         self._error: BaseException | None = None
         self._variables = contextvars.copy_context()  # no attempt inherits another's context variables
         runs_programs = bool(settings.runner) and settings.app is None
-        kinds = None if runs_programs else self._kinds
+        kinds = self._kinds if settings.app else None  # plain handlers often share a queue with scripts
         self._draining = Draining(async_store, settings.queues, settings.addresses, runs_programs, kinds)
         self._versions = settings.app.versions if settings.app and not settings.claim_once else []
         self._is_single = settings.once or settings.claim_once
