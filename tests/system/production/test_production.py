@@ -33,9 +33,8 @@ def survive(fleet):
     def wave():
         first = len(healthy)
         for number in range(first, first + WAVE_SIZE):
-            healthy.append(
-                enqueue(fleet, workload.pipeline if number % 3 else workload.sync_pipeline, number)
-            )
+            task = workload.pipeline if number % 3 else workload.sync_pipeline
+            healthy.append(enqueue(fleet, task if number else workload.single_attempt, number))
         until(lambda: any(step[1] >= first + 2 for step in fleet.effects("step")), "steps to start", 600)
 
     wave()

@@ -35,10 +35,14 @@ async def pipeline(context: tessera.TaskContext, number: int) -> list[int]:
     return [first, *both, await context.step("call", call, number, 3, 0)]
 
 
-@app.task(retries=0)
+@app.task
 def sync_pipeline(context: tessera.SyncTaskContext, number: int) -> list[int]:
     stages = ((1, 7), (2, 1), (2, 4), (3, 0))
     return [context.step("call", blocking_call, number, *stage) for stage in stages]
+
+
+# An outage uses no attempt, but a crash does.
+single_attempt = app.task(sync_pipeline.function, name="single_attempt", retries=0)
 
 
 @app.task
