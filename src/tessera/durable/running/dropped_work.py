@@ -19,8 +19,9 @@ from tessera.durable.history.log import Record
 from tessera.durable.running.execution import EFFECTS, Execution
 
 _ADVICE: Final = (
-    "A list or a condition that the function reads outside a step has probably changed. To finish that work, "
-    "make the function reach those steps again, and run `tessera retry {}`. Finished steps do not repeat"
+    "A list or a condition that the function reads outside a step may have changed. To finish that work, "
+    "make the function reach those steps again, and run `tessera retry {}`: finished steps do not repeat. "
+    "Nothing is missing if you have removed the steps, or if the last one took effect before it failed"
 )
 
 
