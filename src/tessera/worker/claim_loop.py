@@ -72,7 +72,7 @@ observers: list[Callable[[Report], None]] = []
 
 
 class AppSettings(Struct, frozen=True):
-    """What the worker of a Python app tells the store."""
+    """What the worker of a Python app reports to the store."""
 
     max_attempts: Mapping[str, int]  # of the task functions that have their own
     versions: list[str]  # of the limits, budgets and schedules that must be kept while it runs
@@ -348,7 +348,7 @@ class WorkerRun:
         return await announce(addresses=settings.addresses, kinds=self._kinds, versions=self._versions)
 
     async def _withdraw_versions(self) -> None:
-        """Tell the store that this worker's declarations are out of use, which it would notice later."""
+        """Report that this worker's declarations are out of use, which the store would notice later."""
         if self._versions:
             self._versions = []
             with suppress(TesseraError, TimeoutError):

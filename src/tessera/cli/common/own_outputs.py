@@ -1,4 +1,4 @@
-"""Tell the files that `results --output` has written from the user's own, which it must not replace.
+"""Distinguish the files that `results --output` has written from the user's, which it must not replace.
 
 For each output, a note in the state directory has the digest of its content. The file becomes the user's when
 it is edited, or when tasks are added from it. So is any file without a note, such as another machine's.

@@ -86,7 +86,7 @@ def _is_comparable(record: Record) -> bool:
 
 
 def _has_succeeded(record: Record) -> bool:
-    """Return True for an effect that has a result, or for children, which run on by themselves."""
+    """Return True for an effect that has a result, or for children, which keep running."""
     if record.end is None:
         return record.identity.kind == "children" and record.start is not None
     return record.identity.kind in EFFECTS and isinstance(record.end.event, Returned)

@@ -1,4 +1,4 @@
-"""Tell whether an environment variable still has the secret that a step's record refers to.
+"""Determine whether an environment variable still has the secret that a step's record refers to.
 
 A record has the variable's name in place of the secret, and a *fingerprint* of its value. Anyone who reads
 the store can test guesses against that, so it is a salted scrypt hash, as for a password. It is slow by
