@@ -19,7 +19,7 @@ from tessera.repository.sandbox.settings_filter import Omission, named_paths
 from tessera.repository.workspace import agent_settings
 from tessera.team.agents.launching import users_files
 from tessera.team.agents.launching.missing_access import (
-    TESSERA_SERVER,
+    OWN_SERVER,
     agent_programs,
     setting_line,
     with_tilde,
@@ -57,7 +57,7 @@ def settings_notes(team_config: TeamConfig, checkout: Checkout, environ: Mapping
     variables = [each.omission.name for each in found if each.omission.kind == "variable"]
     servers = [each.omission.name for each in found if each.omission.kind == "server"]
     lines = setting_line("env", sandbox.env, variables)
-    lines += setting_line("mcp_servers", sandbox.mcp_servers, [s for s in servers if s != TESSERA_SERVER])
+    lines += setting_line("mcp_servers", sandbox.mcp_servers, [s for s in servers if s != OWN_SERVER])
     lines += setting_line("read", sandbox.read, list(map(with_tilde, hidden)))
     if lines:
         notes.append(

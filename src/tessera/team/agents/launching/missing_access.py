@@ -34,7 +34,7 @@ _AWS_VARIABLES: Final = (
     *("AWS_PROFILE", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_ROLE_ARN"),
     *("AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE", "AWS_WEB_IDENTITY_TOKEN_FILE"),
 )
-TESSERA_SERVER: Final = "tessera"  # started agents get Tessera's tools in another way
+OWN_SERVER: Final = "tessera"  # started agents get Tessera's tools in another way
 _PROJECT_SETTINGS_FILES: Final = {
     "codex": (".codex/config.toml",),
     "opencode": ("opencode.json", "opencode.jsonc"),
@@ -213,7 +213,7 @@ def _unmet_needs(
     for program in (PROGRAMS[name] for name in sorted(program_names) if name in PROGRAMS):
         readable = [*shared_paths, *toolchain_paths, *_linked_settings(program, environ)]
         for name, server in _configured_servers(program, checkout, environ).items():
-            if name == TESSERA_SERVER or server.get("enabled") is False or server.get("disabled"):
+            if name == OWN_SERVER or server.get("enabled") is False or server.get("disabled"):
                 continue
             arguments = [environment.expand(text, environ) for text in _command_and_urls(server)]
             paths = filter(None, (_path_needed_for(argument, checkout) for argument in arguments))
