@@ -140,6 +140,11 @@ class Fraction:
     size: float
 
 
+def with_note(record):
+    record._note = "urgent"
+    return record
+
+
 @pytest.mark.parametrize(
     ("hint", "value", "message"),
     [
@@ -149,6 +154,7 @@ class Fraction:
         (dict[str, int], defaultdict(lambda: 1), "default of this defaultdict"),
         (datetime, BERLIN.replace(tzinfo=dateutil.tz.gettz("Europe/Berlin")), "dateutil .*ZoneInfo"),
         (Meeting, Meeting(BERLIN), "value.next_week: this attribute is not a field"),
+        (Whole, with_note(Whole(1)), "value._note: this attribute is not a field"),
         (Whole | Fraction, Fraction(1.0), "Fraction would (reach the task|come back) as Whole"),
     ],
 )

@@ -142,10 +142,11 @@ class _Writer:
             self._compare_undeclared(value, copy, fields)
 
     def _compare_undeclared(self, value: Any, copy: Any, fields: dict[str, Any]) -> None:
-        """Raise `InvalidValue` unless the copy has the same public attributes outside its fields."""
+        """Raise `InvalidValue` unless the copy has the same attributes outside its fields."""
         for name, item in getattr(value, "__dict__", {}).items():
             is_cached = hasattr(getattr(type(value), name, None), "__get__")
-            if name in fields or name.startswith("_") or is_cached:
+            is_private_object = name.startswith("_") and not _is_data(item)  # such as a lock
+            if name in fields or is_cached or is_private_object:
                 continue
             if not hasattr(copy, name) or (_is_data(item) and self._differs(item, getattr(copy, name))):
                 raise InvalidValue(
