@@ -16,6 +16,11 @@ COMMAND = "echo 'naïve\\n;' -- alter table missing; create table more (a) ?"
 AS_WRITTEN_THEN = (
     "update questions set purpose = null, subject = null, closed_as = null",
     "update notes set kind = null",
+    "alter table briefs drop column layout",
+    "alter table inbox drop column layout",
+    "alter table queues drop column pinned_settings",
+    "alter table tasks drop column app_attempts",
+    "alter table workers drop column announced_versions",
     "delete from migrations where version >= 53",
 )
 

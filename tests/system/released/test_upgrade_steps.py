@@ -10,7 +10,6 @@ import pytest
 from click.testing import CliRunner
 
 from tessera.cli.main import main
-from tessera.core.names import VERSION
 from tessera.storage.postgres.migrate import version_of
 from tessera.team.agents.launching.programs import TESSERA
 from tests.support.last_release import released_source
@@ -71,8 +70,7 @@ def test_a_store_has_steps_until_it_is_upgraded(released):
     assert store.read_bytes() == before
 
     earlier = ["upgrade-notes.md"] if format_of(store) < 48 else []
-    older = [BACK_UP, *earlier, UPGRADE] if format_of(store) < 53 else []
-    assert_listed(listed, *older)
+    assert_listed(listed, BACK_UP, *earlier, UPGRADE)
     run("upgrade-store", "--store", store)
     assert steps(store) == []
 
@@ -95,7 +93,7 @@ def test_a_backup_keeps_the_older_format(released):
     [
         ("3f1cb8f7", [BACK_UP, "upgrade-notes.md", "tessera replay", UPGRADE]),
         ("0.8.0", [BACK_UP, "tessera replay", UPGRADE, "(tasks with doubts: 1)"]),
-        (VERSION, []),
+        ("0.9.0", [BACK_UP, UPGRADE]),
     ],
 )
 def test_unfinished_pipelines(version, expected, engine, tmp_path, request):
@@ -107,10 +105,10 @@ def test_unfinished_pipelines(version, expected, engine, tmp_path, request):
     listed = steps(url)
 
     assert_listed(listed, *expected)
-    if engine == "postgres" and version != VERSION:
+    if engine == "postgres":
         assert "pg_dump" in listed[0]
         with psycopg.connect(url) as connection:
-            assert version_of(connection) <= 48
+            assert version_of(connection) <= 53
 
 
 def test_budgets_and_a_process_of_the_last_release():
@@ -146,7 +144,7 @@ def test_doubts_are_listed_until_they_are_dismissed(tmp_path):
 
 @pytest.mark.parametrize(
     ("released", "expected"),
-    [("0.8.0", [BACK_UP, UPGRADE, "unsafe values, and no agent starts"]), (VERSION, [])],
+    [("0.8.0", [BACK_UP, UPGRADE, "unsafe values, and no agent starts"]), ("0.9.0", [BACK_UP, UPGRADE])],
     indirect=["released"],
 )
 def test_a_repository_of_tessera_up(released, expected, monkeypatch):
@@ -158,7 +156,7 @@ def test_a_repository_of_tessera_up(released, expected, monkeypatch):
     assert files_of(released) == before
 
 
-@pytest.mark.parametrize("version", ["0.8.0", VERSION])
+@pytest.mark.parametrize("version", ["0.8.0", "0.9.0"])
 def test_a_team_has_steps_until_the_user_has_run_tessera_team(version, tmp_path):
     relocate(unpack(HERE / "started" / f"{version}.tar.xz", tmp_path), STORE)
     repository = Repository(tmp_path)
@@ -171,7 +169,10 @@ def test_a_team_has_steps_until_the_user_has_run_tessera_team(version, tmp_path)
         return steps_in(process.stdout)
 
     with repository.team():
-        if version != VERSION:
+        if version == "0.9.0":
+            assert_listed(listed(), BACK_UP, UPGRADE)
+            repository.run("upgrade-store")
+        else:
             defaults = ["sandbox is on", "package hosts", "`gates` and `hooks`", "$20", "by_default"]
             assert_listed(listed(), BACK_UP, UPGRADE, *defaults, "run `tessera team`")
             repository.run("team", "--yes", "--no-sandbox")

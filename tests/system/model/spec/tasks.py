@@ -14,6 +14,7 @@ QUEUE_DEFAULTS = {
     "heartbeat_seconds": 60, "miss_limit": 3, "lease_seconds": 600, "max_attempts": 3,
     "backoff_base_seconds": 30, "backoff_cap_seconds": 900, "weight": 1, "paused": False,
 }  # fmt: skip
+PINNABLE = ("heartbeat_seconds", "miss_limit", "lease_seconds", "max_attempts", "backoff_base_seconds")
 
 
 @operation
@@ -34,6 +35,9 @@ def resume_queue(model: Model, name: str) -> dict[str, Any]:
 
 def _configure(model: Model, name: str, before: dict[str, Any], settings: dict[str, Any]) -> dict[str, Any]:
     config = model.queues[name] = before | settings
+    explicit = {*config.pop("pinned", ()), *settings}
+    if pinned := [each for each in PINNABLE if each in explicit and config[each] == QUEUE_DEFAULTS[each]]:
+        config["pinned"] = pinned
     if config["paused"] != before["paused"]:
         model.queue_events.append(("queue_paused" if config["paused"] else "queue_resumed", name))
     return {"name": name, **config}
