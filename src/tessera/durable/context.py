@@ -260,7 +260,7 @@ class BaseContext:
 
         Args:
             retries: How often a step that raises runs again, before the task function sees the exception.
-                These retries replace the task's own.
+                These retries replace the task's own, and a try that a crash interrupts counts too.
             timeout: How long each try may take before it raises `TimeoutError`. An async function is
                 cancelled. A synchronous one keeps running in its thread, and its result is ignored.
             backoff: The longest pause before the first retry. It doubles each time, up to a minute, and is

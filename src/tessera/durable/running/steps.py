@@ -50,6 +50,7 @@ from tessera.durable.running import recorded_secrets, replay_checks, threads
 from tessera.durable.running.dispatch import Dispatcher
 from tessera.durable.running.execution import Execution
 from tessera.durable.running.interception import interceptor
+from tessera.durable.running.step_starts import StepStarts
 from tessera.durable.running.step_writes import StepWrites, check_earlier_write
 from tessera.durable.scheduling import loop_hooks
 from tessera.durable.scheduling.scheduler import Scheduler
@@ -105,6 +106,7 @@ class StepCall(Call):
         calls.set_key(self, options.key)
         self._meter = Meter(calls.execution, name)
         self._seconds = 0.0
+        self._starts: StepStarts | None = None
         self._columns: dict[str, Any] = {}  # of the current try's row
         outer = running_step.get()
         # Each stoppable step collects its own chunks and those of the steps inside it. The innermost is last.
@@ -188,6 +190,7 @@ class StepCall(Call):
         scheduler = self._calls.scheduler()
         assert task is not None
         replay_checks.watch_changes(self._execution, self, self._changes)
+        self._count_starts()
         self.cancellations = task.cancelling()
         value = None
         error = None
@@ -243,6 +246,7 @@ class StepCall(Call):
         value = None
         error = None
         replay_checks.watch_changes(self._execution, self, self._changes)
+        self._count_starts()
         writes = self._writes = StepWrites.of(execution, self, self._function.func, is_async=False)
         try:
             if writes:
@@ -372,7 +376,9 @@ class StepCall(Call):
         while pause > 0 and not execution.must_stop():
             yield min(pause, POLL_SECONDS)
             pause -= POLL_SECONDS
-        if self._needs_admission or not execution.is_ready_for_effect:
+        if self._starts:
+            self._starts.require_try()
+        if self._needs_admission or self._starts or not execution.is_ready_for_effect:
             yield _PREPARE
         if execution.must_stop():
             execution.end_early(StaleLease() if worker.lost else Stopped())
@@ -392,6 +398,14 @@ class StepCall(Call):
             request = admission.Request(self, uses, meter.permit, self._options.ignore_budget, suspend, stop)
             if await admission.admit(execution, request) and uses:
                 meter.follow()
+        if self._starts and not execution.must_stop():
+            await self._starts.announce()
+
+    def _count_starts(self) -> None:
+        """Let crashes use up the `retries` of a step. One inside another step starts again with that."""
+        retries = self._options.retries
+        if retries is not None and not self.identity.outer:
+            self._starts = StepStarts(self._execution, self.name, self.identity.key, retries)
 
     @contextmanager
     def _one_try(self, runner: threading.Thread | asyncio.Task[Any] | None) -> Iterator[partial[Any]]:
