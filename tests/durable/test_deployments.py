@@ -43,6 +43,16 @@ def test_a_helper_declares_for_the_module_that_calls_it(store):
     assert stored(store) == {"q.digest": 60}
 
 
+def test_only_a_process_that_has_imported_a_helper_removes_what_that_declares(store):
+    register = "def register(app): app.budget('tenant', usd=50)"
+    imported(store, limits=register, reports="register(app)").setup()
+    imported(store, reports="").setup()
+    assert stored(store) == {"tenant": 50}
+
+    imported(store, limits="def register(app): ...", reports="register(app)").setup()
+    assert stored(store) == {}
+
+
 def test_another_app_in_the_same_module_removes_nothing(store):
     core = CORE + "\nother = tessera.App(store, queue='q')\nother.limit('provider', at_once=8)\nother.setup()"
     imported(store, core=core).setup()

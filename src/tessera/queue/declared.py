@@ -70,6 +70,7 @@ class Module(Struct):
     path: str
     ranks: dict[str, int] = {}  # by version
     absent_from: list[str] = []  # the programs that had not imported it when the store first saw them
+    via: str = ""  # another module, through whose function it declares
 
     @property
     def current(self) -> str:

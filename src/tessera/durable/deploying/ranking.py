@@ -72,7 +72,7 @@ def _module_of(ledger: Ledger, app: str, source: Source) -> Module:
         if module.app == app and source.is_same(module):
             module.name = module.name or source.name
             return module
-    ledger.modules.append(Module(ledger.next_rank(), app, source.name, source.path))
+    ledger.modules.append(Module(ledger.next_rank(), app, source.name, source.path, via=source.via))
     return ledger.modules[-1]
 
 

@@ -24,13 +24,20 @@ Declarations = Mapping[Target, Settings | None]
 
 
 class Source(NamedTuple):
-    """A module, or a script, which has no `name`. Interactive code is named after its process."""
+    """A module, or a script, which has no `name`. Interactive code is named after its process.
+
+    What it declares through a function of the module `via` counts apart, because it may import that only in
+    some processes.
+    """
 
     name: str
     path: str
+    via: str = ""
 
     def is_same(self, module: Module) -> bool:
         """Return True if `module` is this one, perhaps in another directory or run as a script."""
+        if self.via != module.via:
+            return False
         if self.name and module.name:
             return self.name == module.name
         return self.path == module.path
@@ -70,6 +77,8 @@ class Code:
 
     def has_imported(self, module: Module) -> bool:
         """Return True if the process has run a module's code, whether or not that has declared anything."""
+        if module.via and module.via not in self._names:
+            return False
         if module.name:
             return module.name in self._names or module.path in self._script_paths
         return module.path in self._paths
@@ -77,7 +86,9 @@ class Code:
 
 def declaring_source(caller: FrameType) -> Source:
     """Return the module whose top-level code is running, even if it declares through another's function."""
-    return _source_of(next(_module_frames(caller), caller).f_globals)
+    module = _source_of(next(_module_frames(caller), caller).f_globals)
+    helper = _source_of(caller.f_globals)
+    return module if helper == module else module._replace(via=helper.name)
 
 
 def _module_frames(frame: FrameType | None = None) -> Iterator[FrameType]:
