@@ -30,7 +30,6 @@ import msgspec
 from tessera.core import text_tasks
 from tessera.core.canonical_json import json_text
 from tessera.core.documents import lenient
-from tessera.core.error_causes import error_summary
 from tessera.core.limits import (
     BATCH_BYTES_MAX,
     CHUNK_BYTES_MAX,
@@ -201,6 +200,8 @@ def _reflex_text(value: Any) -> str:
 
 def dead_end_text(value: Any, task_input: str) -> str:
     """Return the text of a dead task, given its tombstone, or an empty string if that is malformed."""
+    from tessera.core.error_causes import error_summary  # slow to import, and reading needs none
+
     if not isinstance(value, dict) or not isinstance(value.get("kind"), str):
         return ""
     error = value.get("last_error")
