@@ -264,7 +264,7 @@ def test_alerts_that_a_release_left_and_undeliverable_tasks_are_erased(harness, 
         for tenant, text in (("acme", "private"), ("other", "unrelated")):
             payload = f'{{"brief": "{text}", "labels": {{"tenant": "{tenant}"}}}}'
             file.execute(
-                "insert into inbox values (null, ?, ?, null, 0, null, 'no queue')", (tenant, payload)
+                "insert into inbox values (null, ?, ?, null, 0, null, 'no queue', null)", (tenant, payload)
             )
     expire(harness)
     store.remove_expired()

@@ -376,8 +376,8 @@ class StepCall(Call):
         while pause > 0 and not execution.must_stop():
             yield min(pause, POLL_SECONDS)
             pause -= POLL_SECONDS
-        if self._starts:
-            self._starts.require_try()
+        if self._starts and self.record:
+            self._starts.require_try(self.name, self.record.retries, self._options.retries or 0)
         if self._needs_admission or self._starts or not execution.is_ready_for_effect:
             yield _PREPARE
         if execution.must_stop():
@@ -403,9 +403,8 @@ class StepCall(Call):
 
     def _count_starts(self) -> None:
         """Let crashes use up the `retries` of a step. One inside another step starts again with that."""
-        retries = self._options.retries
-        if retries is not None and not self.identity.outer:
-            self._starts = StepStarts(self._execution, self.name, self.identity.key, retries)
+        if self._options.retries is not None and not self.identity.outer:
+            self._starts = StepStarts(self._execution, self.identity.key)
 
     @contextmanager
     def _one_try(self, runner: threading.Thread | asyncio.Task[Any] | None) -> Iterator[partial[Any]]:
@@ -454,7 +453,8 @@ class StepCall(Call):
         execution = self._execution
         options = self._options
         assert self.record is not None
-        has_retries = self.record.retries < (options.retries or 0) and not self._is_stopped
+        used = self.record.retries + (self._starts.lost if self._starts else 0)
+        has_retries = used < (options.retries or 0) and not self._is_stopped
         if not (self._is_own_failure(error) and has_retries and options.is_retryable(error)):
             raise error
         self._append(entries.Retried(self.identity), None, error)
@@ -515,6 +515,8 @@ class StepCall(Call):
 
     def _append(self, event: entries.Outcome, output: Any, error: BaseException | None = None) -> Entry:
         """Append a try's entry with its duration and costs, and end or reset its stream."""
+        if self._starts:
+            self._starts.note_outcome()
         if isinstance(event, entries.End):
             self._changes.describe(event, self._disclosed)
             event.secrets = (event.secrets or {}) | recorded_secrets.in_changes(self, event.changes) or None
