@@ -78,7 +78,7 @@ async def pipeline(context: tessera.TaskContext, name: str) -> list[str]:
 
 def threaded(context: tessera.SyncTaskContext, name: str) -> list[str]:
     first = context.step("a", blocking_call, f"{name}/a")
-    second = context.options(retries=1).step("b", blocking_call, f"{name}/b", 1)
+    second = context.options(retries=9).step("b", blocking_call, f"{name}/b", 1)  # crashes use them too
     context.approval("Continue?")
     return [first, second, context.step("c", blocking_call, f"{name}/c")]
 
