@@ -122,7 +122,8 @@ def play(url, seed):
             if random.random() < 0.1:
                 fleet.deployment(None)
             for question in store.questions(open=True).questions:
-                store.answer(question.question_id, "allow")
+                is_free = question.purpose != "budget"  # every step has timed out in the line for the limit
+                store.answer(question.question_id, "finish" if is_free else "allow")
         fleet.deployment(None)
         cluster.until(lambda: not fleet.is_busy)
 
