@@ -40,7 +40,7 @@ def proxy_for(url: str, *, has_socks: bool = False) -> str | None:
     name = next((name for name in (parts.scheme, "all") if proxies.get(name)), None)
     if name is None or _bypasses_proxy(host, parts.port, proxies.get("no", "")):
         return None
-    is_system_proxy = not getproxies_environment()  # on macOS and Windows, with exceptions of its own
+    is_system_proxy = not getproxies_environment()  # on macOS and Windows, with separate exceptions
     if is_system_proxy and proxy_bypass(host):
         return None
     proxy = proxies[name].strip()

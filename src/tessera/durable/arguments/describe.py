@@ -148,17 +148,18 @@ class _Writer:
             is_private_object = name.startswith("_") and not _is_data(item)  # such as a lock
             if name in fields or is_cached or is_private_object:
                 continue
-            if not hasattr(copy, name) or (_is_data(item) and self._differs(item, getattr(copy, name))):
+            if not hasattr(copy, name) or (_is_data(item) and _differs(item, getattr(copy, name))):
                 raise InvalidValue(
                     "this attribute is not a field, so the task would get another value or none. Declare it "
                     "as a field of its class"
                 ).inside(name)
 
-    def _differs(self, value: object, copy: object) -> bool:
-        try:
-            return bool(_Writer().members([("", value, copy)]))
-        except InvalidValue:
-            return True
+
+def _differs(value: object, copy: object) -> bool:
+    try:
+        return bool(_Writer().members([("", value, copy)]))
+    except InvalidValue:
+        return True
 
 
 def _is_flat_row(value: Any, copy: Any) -> bool:
@@ -184,7 +185,7 @@ def _kind(value: object, copy: object) -> str | None:
     if type(copy).__module__ == "builtins":
         advice = f"Pass {wanted}(...) instead, or use the exact class in the type annotation"
     else:
-        advice = "Add a Literal field that tells the classes of the union apart"
+        advice = "Add a Literal field that distinguishes the classes of the union"
     raise InvalidValue(f"{kind.__name__} would reach the task as {wanted}. {advice}")
 
 

@@ -70,17 +70,11 @@ class _Reader:
             return _sequence(value, self._items(value, node), node)
         if isinstance(value, set | frozenset):
             build = layout.SETS.get(node.kind or "", kind)
-            return build(self._hashable(self._items(layout.set_order(value), node), value))
+            return build(_if_distinct(self._items(layout.set_order(value), node), value))
         return value
 
     def _items(self, items: Any, node: Node) -> list[Any]:
         return list(map(self._value, items, cycle(node.items))) if node.items else list(items)
-
-    def _hashable(self, items: list[Any], fallback: Any) -> Any:
-        try:
-            return items if len(set(items)) == len(items) else fallback
-        except TypeError:
-            return fallback
 
     def _mapping(self, value: dict[Any, Any], node: Node) -> dict[Any, Any]:
         keys = {layout.key_name(key): key for key in value}
@@ -88,7 +82,7 @@ class _Reader:
         new_keys = [keys[name] for name in names]
         if node.keys:
             changed = [self._value(keys[name], node.keys.get(name, EXACT)) for name in names]
-            new_keys = self._hashable(changed, new_keys)
+            new_keys = _if_distinct(changed, new_keys)
         result = _empty_mapping(value, node)
         for name, key in zip(names, new_keys, strict=True):
             result[key] = self._value(value[keys[name]], node.members.get(name, EXACT))
@@ -106,6 +100,14 @@ class _Reader:
             if node.unset[name] == layout.checksum(getattr(value, name)):
                 set_names.discard(name)
         return result
+
+
+def _if_distinct(items: list[Any], fallback: Any) -> Any:
+    """Return `items` if they can be a set's members or a dict's keys, and otherwise `fallback`."""
+    try:
+        return items if len(set(items)) == len(items) else fallback
+    except TypeError:
+        return fallback
 
 
 def _number(value: float, node: Node) -> float:

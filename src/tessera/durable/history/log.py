@@ -135,7 +135,7 @@ class History:
         return entry
 
     def rewrites(self, kind: Kind) -> list[Rewrite]:
-        """Return the ways in which a call's inputs may differ from its record's.
+        """Return the replacements by which a call's inputs may differ from its record's.
 
         An operator's decision about one step's result does not extend to an answer or to a child's result.
         """

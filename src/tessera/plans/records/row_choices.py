@@ -22,7 +22,7 @@ _TOTAL: Final = re.compile(
 )
 _NO_NUMBER: Final = re.compile(r"(?i)[-\u2013\u2014?]*|#?n/?a|nan|none|null|unknown|tb[cd]")
 _SENTENCE: Final = re.compile(r"\w[?!\uff1f]$|\w+ \w+ \w+")
-_LABEL_CHARS_MAX: Final = 24  # a longer cell has content of its own
+_LABEL_CHARS_MAX: Final = 24  # a longer cell is content
 _NUMBERS_SHOWN_MAX: Final = 10
 
 

@@ -19,7 +19,7 @@ from tessera.repository.git.checkout_copies import Copies, copy_file, files_belo
 from tessera.repository.git.checkout_files import CheckoutFiles, Edited, PathChange, Staging, flush, listed
 from tessera.repository.git.command import GitError
 
-_FILE: Final = "100644"  # as an entry, this only tells `CheckoutFiles` that there is a file
+_FILE: Final = "100644"  # as an entry, this only shows `CheckoutFiles` that there is a file
 
 
 class _Conflict(Exception):
