@@ -11,7 +11,8 @@ MERMAID_VERSION := 12.4.0
 # Of the npm package @octokit/openapi, which has GitHub's OpenAPI description.
 GITHUB_API_VERSION := 24.0.0
 # The programs in make/programs/catalog.py that the tests use. Each is also a target.
-PROGRAMS := node chromium pgbouncer postgres gitea go actionlint bubblewrap caddy curl docker-compose git-lfs jq less lsof nano oldest-git openssh procps prometheus tmux
+TOOLCHAINS := cc ccache cmake go jdk gradle maven maven-repository meson nextest ninja php ruby rust sccache
+PROGRAMS := $(TOOLCHAINS) node chromium pgbouncer postgres gitea actionlint bubblewrap caddy curl docker-compose git-lfs jq less lsof nano oldest-git openssh procps prometheus tmux
 
 export PATH := $(CURDIR)/.venv/programs:$(PATH)
 NPM := npm --loglevel=error --no-fund --no-audit --no-update-notifier
@@ -32,7 +33,7 @@ tools-durable: browser cloudflare pgbouncer .venv/newest/installed
 tools-packaging: actionlint browser bubblewrap caddy cloudflare curl docker-compose jq postgres procps prometheus typescript .venv/mermaid/$(MERMAID_VERSION)
 tools-service: browser cloudflare curl jq postgres
 tools-store: cloudflare pgbouncer
-tools-team: agent-programs cloudflare curl forges git-lfs go lsof oldest-git openssh package-managers postgres procps test-runners tmux
+tools-team: agent-programs cloudflare curl forges git-lfs lsof oldest-git openssh package-managers postgres procps test-runners tmux $(TOOLCHAINS)
 
 # The only thing that the tests need and cannot install.
 user-namespaces:
@@ -108,6 +109,8 @@ $(PROGRAMS) newest-python redis wrk: .venv/rattler
 	@$(BIN)/python -m make.programs $@
 
 pgbouncer: postgres
+gradle maven: jdk
+rust: cc
 
 suite chaos: $(if $(findstring postgres,$(BACKEND)),postgres)
 

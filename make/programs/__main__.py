@@ -10,7 +10,7 @@ import shutil
 import subprocess
 import sys
 
-from make.programs import conda, debian
+from make.programs import conda, debian, libraries
 from make.programs.catalog import PROGRAMS, VENV, Program
 
 LINKS = VENV / "programs"  # the Makefile and the tests put this first on PATH
@@ -30,7 +30,9 @@ def provide(name: str, program: Program) -> None:
     print(f"Installing {name} into {os.path.relpath(prefix)}", flush=True)
     if program.conda:
         conda.install(program.conda, prefix, standalone=program.standalone)
-    else:
+    if name in libraries.INSTALLERS:
+        libraries.INSTALLERS[name](program.debian.split(), prefix)
+    elif program.debian:
         debian.install(program.debian.split(), prefix, commands[0])
     for command in commands:
         (LINKS / command).symlink_to(prefix / "bin" / command)

@@ -6,6 +6,7 @@ apt verifies each package against the distribution's signed index.
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 import shutil
@@ -18,6 +19,7 @@ from pathlib import Path
 
 _SETTINGS = """\
 Dir::State::Lists "{state}/lists";
+Dir::State::status "{installed}";
 Dir::Cache "{state}";
 Dir::Cache::pkgcache "pkgcache.bin";
 Dir::Log "{state}";
@@ -31,21 +33,31 @@ APT::Sandbox::User "root";  // do not switch to a user who cannot write to this 
 def install(packages: list[str], prefix: Path, command: str) -> None:
     """Unpack packages and the libraries that the system lacks, and create `prefix/bin/command`."""
     (prefix / "bin").mkdir(parents=True)
+    _unpack(packages, prefix, r"lib\S+", installed="/var/lib/dpkg/status")
+    _write_launcher(prefix, command)
+
+
+def unpack_with_dependencies(packages: list[str], prefix: Path, pattern: str) -> None:
+    """Unpack packages and each dependency whose name matches `pattern`, even if the system has it."""
+    prefix.mkdir(exist_ok=True)
+    _unpack(packages, prefix, pattern, installed=os.devnull)
+
+
+def _unpack(packages: list[str], prefix: Path, pattern: str, installed: str) -> None:
     try:
-        with _downloaded(packages) as archives:
+        with _downloaded(packages, pattern, installed) as archives:
             for archive in archives:
                 subprocess.run(["dpkg-deb", "--extract", archive, prefix], check=True)
     except (FileNotFoundError, subprocess.CalledProcessError) as error:
         shutil.rmtree(prefix)
         sys.exit(f"{error}\nCould not get {prefix.name} from apt. Install it yourself, and put it on PATH.")
-    _write_launcher(prefix, command)
 
 
 @contextmanager
-def _downloaded(packages: list[str]) -> Iterator[list[Path]]:
+def _downloaded(packages: list[str], pattern: str, installed: str) -> Iterator[list[Path]]:
     with tempfile.TemporaryDirectory() as state:
         Path(state, "lists/partial").mkdir(parents=True)
-        Path(state, "apt.conf").write_text(_SETTINGS.format(state=state))
+        Path(state, "apt.conf").write_text(_SETTINGS.format(state=state, installed=installed))
 
         def apt(*arguments: str) -> str:
             return subprocess.check_output(
@@ -54,7 +66,7 @@ def _downloaded(packages: list[str]) -> Iterator[list[Path]]:
 
         apt("update")
         plan = apt("satisfy", "--simulate", "--no-install-recommends", *packages)
-        apt("download", *packages, *re.findall(r"(?m)^Inst (lib\S+)", plan))
+        apt("download", *packages, *re.findall(rf"(?m)^Inst ({pattern}) ", plan))
         yield list(Path(state).glob("*.deb"))
 
 
