@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.repository import untrusted_files
-from tessera.repository.git import committed_lfs, ref_files, settings, stale_locks
+from tessera.repository.git import committed_lfs, ref_files, settings, stale_locks, upstreams
 from tessera.repository.git.checkout import HEADS, TASK_BRANCHES
 from tessera.repository.git.clone import EARLIER_CONFIG, Clone, content_of, replace_file
 
@@ -33,6 +33,7 @@ _OPERATIONS: Final = {
     "BISECT_START": "bisect",
 }
 _SANDBOXED: Final = "sandboxed"
+_UPSTREAMS: Final = "upstreams"
 
 
 class AgentRepository:
@@ -104,6 +105,9 @@ class AgentRepository:
         for ref in untrusted_files.files(self.path, "refs"):
             if ref not in kept and (ref in refs or ref.startswith(TASK_BRANCHES)):
                 untrusted_files.remove(self.path, ref)
+        for name, target in upstreams.default_branches(clone.checkout.common_dir):
+            if target in refs:
+                self.write(name, os.fsencode(f"{ref_files.SYMBOLIC}{target}\n"))
         for name in ("shallow", "info/attributes", "info/exclude"):
             if content := content_of(clone.git_dir / name):
                 self.write(name, content)
@@ -132,6 +136,7 @@ class AgentRepository:
         else:
             (self.provided / _SANDBOXED).unlink(missing_ok=True)
         entries += [
+            ("include.path", str(self.provided / _UPSTREAMS)),
             ("core.excludesFile", str(self.ignore_file)),
             ("core.splitIndex", "false"),
             ("gc.auto", "0"),
@@ -139,6 +144,19 @@ class AgentRepository:
             ("maintenance.auto", "false"),
         ]
         replace_file(self.provided / "config", settings.formatted(entries))
+
+    def set_upstreams(self, branch: str | None, target: str | None) -> None:
+        """Give the user's branches their upstreams, and the worktree's `branch` that of `target`."""
+        known = dict(self._clone.upstreams)
+        if branch and target in known:
+            known[branch] = known[target]
+        entries = upstreams.as_settings(known, self._clone.user_settings)
+        replace_file(self.provided / _UPSTREAMS, settings.formatted(entries))
+
+    def attach_head(self, branch: str, commit: str) -> None:
+        """Put HEAD, which is at `commit`, on a branch that exists only in this git directory."""
+        self.write(HEADS + branch, f"{commit}\n".encode())
+        self.write("HEAD", os.fsencode(f"{ref_files.SYMBOLIC}{HEADS}{branch}\n"))
 
     def sandbox_paths(self) -> tuple[list[Path], list[Path]]:
         """Return `(readable, writable)`: the paths that a sandbox must expose for git to work.

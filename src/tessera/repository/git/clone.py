@@ -24,7 +24,7 @@ import msgspec
 from tessera.core.runtime import Runtime
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
-from tessera.repository.git import ref_files, settings, stale_locks, state_directory
+from tessera.repository.git import ref_files, settings, stale_locks, state_directory, upstreams
 from tessera.repository.git.checkout import HEADS, TASK_BRANCHES, Checkout
 from tessera.repository.git.command import Config, Git, GitError
 from tessera.repository.message_levels import Detail
@@ -58,6 +58,7 @@ class Clone:
     Attributes:
         areas: The directories that may hold worktrees. New ones go in the first.
         user_settings: A copy of all the git settings in effect in the user's checkout.
+        upstreams: The upstream of each of the user's branches that has one.
         format_settings: The settings that describe the repository's format and its file system.
         inherited_config: A config file that passes the checkout's repository-specific git settings on to
             agents.
@@ -118,10 +119,13 @@ class Clone:
         with locked(self.state / "clone.lock"):
             self._copy_settings(self.checkout.git.config())
             with suppress(GitError):  # for example, the name of a new branch conflicts with a deleted one
-                wanted, present = (ref_files.listed(path, _COPIED_REFS) for path in (source, self.git_dir))
-                if not (wanted and present) or any(
-                    not ref.startswith(TASK_BRANCHES) for ref, _ in wanted.items() - present.items()
-                ):
+                wanted = self.checkout.git.refs(*_COPIED_REFS)
+                present = self.git.refs(*_COPIED_REFS)
+                # `git describe` would still find a deleted tag.
+                if deleted := [ref for ref in present if ref not in wanted and not ref.startswith(HEADS)]:
+                    commands = os.fsencode("".join(f"delete {ref}\n" for ref in deleted))
+                    self.git.run("update-ref", "--stdin", stdin=commands)
+                if any(not ref.startswith(TASK_BRANCHES) for ref, _ in wanted.items() - present.items()):
                     self.git.fetch(source, *(f"+{prefix}*:{prefix}*" for prefix in _COPIED_REFS), *skipped)
 
     def import_commit(self, commit: str) -> bool:
@@ -232,6 +236,7 @@ class Clone:
             if scope != "command" and not _NOT_INHERITED.fullmatch(key)
         ]
         self.user_settings = [entry for _, entry in users_entries]
+        self.upstreams = upstreams.by_branch(entry for *_, entry in config)
         self.lfs_store = checkout.common_dir / dict(self.user_settings).get("lfs.storage", "lfs")
         # What remains are the repository's own settings, and those from conditional includes such as
         # `includeIf "gitdir:~/company/"`.

@@ -38,6 +38,7 @@ GENERATED_FILES_MAX: Final = 20
 SCANNED_BYTES_MAX: Final = 100_000_000  # a larger file is not searched for conflict markers
 CHECK_WORKTREE: Final = "landing"  # where branches are merged and checked; holds no work
 TRY_WORKTREE: Final = f"{TRY_DIRECTORY}."  # followed by the task for which the user has run `tessera try`
+CHECK_BRANCH: Final = "tessera-check"  # only a branch can have an upstream
 COMPLETE: Final = "tessera-complete"  # exists only while all of the worktree's files exist
 DISPOSABLE: Final = "tessera-disposable"  # exists if the worktree is a copy of a lead's checkout
 # Git starts another git in each nested repository, for example to see if it has changes. That one would obey
@@ -125,6 +126,17 @@ class Worktree:
         """Pass the user's git settings on to the agent. With `is_sandboxed`, leave out credentials."""
         self.synchronize()
         self.agent.configure(is_sandboxed=is_sandboxed)
+
+    def follow(self, target: str | None) -> None:
+        """Let the worktree's commands compare with the remote's branches, as they would on `target`."""
+        own_ref = self._exchange.branch_ref()
+        if own_ref is None:  # a task's worktree got the user's current refs when its attempt began
+            self.clone.refresh()
+            self.agent.refresh()
+        if self.name == CHECK_WORKTREE and target in self.clone.upstreams:
+            self.agent.attach_head(CHECK_BRANCH, self.head())
+            own_ref = HEADS + CHECK_BRANCH
+        self.agent.set_upstreams(own_ref and own_ref.removeprefix(HEADS), target)
 
     def refresh_agent(self) -> None:
         """Reset the agent's git directory so that the worktree can be reused for another task.

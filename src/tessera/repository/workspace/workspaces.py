@@ -149,12 +149,14 @@ class Workspaces:
         reuse: Reuse | None = None,
         announce: Callable[[str], AbstractContextManager[object]] = nullcontext,
         is_installed: bool = False,
+        target: str | None = None,
     ) -> None:
         """Set up a worktree: reserve ports, link caches, copy ignored files, and run `install` and `setup`.
 
         The commands get the additional variables in `env`. Files that they create are kept out of commits.
         With `reuse`, an earlier installation may take the place of `install`. Each command runs inside
-        the context manager `announce(command)`. Pass `is_installed` after a call to `install`.
+        the context manager `announce(command)`. Pass `is_installed` after a call to `install`. Pass
+        `target` if the work is for another branch than the repository's target.
 
         A worktree that is already set up is left alone, unless `again` is true, the settings have changed, or
         a server that the setup command started has stopped. Teardown runs before setup is repeated.
@@ -169,7 +171,7 @@ class Workspaces:
             self._configure(worktree)
             if previous is not None and not again and self._is_current(previous):
                 return
-            self._provide(worktree)
+            self._provide(worktree, target)
             if is_installed:
                 run("setup")
             elif worktree.is_disposable:
@@ -255,12 +257,13 @@ class Workspaces:
             entries = allowed_hosts.for_settings(self.sandbox.settings, self.repository.clone.state)
             self.sandbox.backend.allow(worktree.path, entries)
 
-    def _provide(self, worktree: Worktree) -> None:
-        """Undo an earlier setup, and give a worktree the ports and files that its commands need."""
+    def _provide(self, worktree: Worktree, target: str | None = None) -> None:
+        """Undo an earlier setup, and give a worktree the ports, refs and files that its commands need."""
         self._tear_down(worktree)
         lease_ports(worktree, self.settings.ports)
         settings = self.settings
         repository = self.repository
+        worktree.follow(target or repository.landing.into or repository.checkout.branch_or_none())
         worktree.ignore(environment.link_caches(repository.clone.state, settings.caches, worktree.path))
         if not worktree.is_disposable:
             included_files.copy(repository.checkout, worktree, settings)
