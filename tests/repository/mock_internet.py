@@ -1,4 +1,4 @@
-"""An upstream proxy that plays every host itself, and serves one package for Python and one for npm."""
+"""An upstream proxy that plays every host itself, and serves packages for Python, npm and Java."""
 
 from __future__ import annotations
 
@@ -29,6 +29,7 @@ class Internet(http.server.ThreadingHTTPServer):
     def __init__(self, directory: Path) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
         self.reached: set[str] = set()
+        self.maven: dict[str, bytes] = {}  # the files below /maven2/ on every host
         self.authority = trustme.CA()
         self.authority.cert_pem.write_to_path(str(file := directory / "authority.pem"))
         self.port = self.server_address[1]
@@ -73,7 +74,9 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         self.server.reached.add(host)
         scheme = "https" if isinstance(self.connection, ssl.SSLSocket) else "http"
         kind, body = _content(f"{scheme}://{host}", urlsplit(self.path).path)
-        self.send_response(200)
+        name = self.path.partition("/maven2/")[2]
+        body = self.server.maven.get(name, b"") if name else body
+        self.send_response(200 if body else 404)
         self.send_header("Content-Type", kind)
         self.send_header("Content-Length", str(len(body)))
         self.send_header("Connection", "close")

@@ -64,6 +64,10 @@ class Backend(ABC):
         """Return True if sandboxed processes cannot connect to this machine's unlisted loopback ports."""
         return self.settings.network != "open"
 
+    def has_standard_directories(self) -> bool:
+        """Return True if commands can write to /tmp, and a mount can replace the user database."""
+        return False
+
     def temporary_directory(self, policy: Policy) -> Path:
         """Return the sandbox's `TMPDIR`: a path to `policy.temporary`, short enough for Unix sockets."""
         return self._short_paths.temporary_directory(policy)

@@ -122,6 +122,10 @@ class Bubblewrap(Backend):
             self._describe_network(),
         ]
 
+    def has_standard_directories(self) -> bool:
+        """Return True, unless a subclass chooses the mounts."""
+        return self.name == Bubblewrap.name
+
     def temporary_directory(self, policy: Policy) -> Path:
         """Return the path at which a sandboxed process sees its temporary directory, usually `/var/tmp`.
 

@@ -13,21 +13,25 @@ from typing import Final
 
 from tessera.repository import untrusted_files
 from tessera.repository.git.state_directory import remove_tree
-from tessera.repository.sandbox import package_settings
+from tessera.repository.sandbox import java_downloads, package_settings
 
 # Codex runs commands in a login shell. There /etc/profile resets PATH, and the user's profile is not read.
 PATH_COPY: Final = "SANDBOX_PATH"
 _PROFILES: Final = (".profile", ".zprofile")
 _PNPM: Final = ".local/share/pnpm"
 _YARN: Final = ".yarnrc"
+_MAVEN: Final = ".m2"
 _MISE: Final = ".config/mise/config.toml"
 
 
-def create(private: Path, real: Path, visible: Iterable[Path], npmrc: Path | None = None) -> None:
+def create(
+    private: Path, real: Path, visible: Iterable[Path], npmrc: Path | None = None, state: Path | None = None
+) -> None:
     """Create the sandbox's home directory `private`, with links into the user's `real` home directory.
 
     `visible` lists the paths that the sandbox may read. Each of them that is inside `real` gets a link.
     `npmrc` is a project's file that the worktree lacks, because git ignores it. Its mirrors are copied too.
+    `state` is the repository's state directory, which keeps the downloads of Maven and Gradle.
 
     If `private` already exists, leave it untouched. A sandboxed process may have planted symbolic links in
     it, and writing through those could change files outside the sandbox.
@@ -37,7 +41,10 @@ def create(private: Path, real: Path, visible: Iterable[Path], npmrc: Path | Non
     private.parent.mkdir(parents=True, exist_ok=True)
     partial = Path(tempfile.mkdtemp(dir=private.parent))
     linked: set[Path] = set()
-    for path in sorted(set(visible), key=lambda path: path.parts):
+    paths = set(visible)
+    if real / _MAVEN in paths:  # Maven's settings must be replaced, to name the proxy
+        paths = (paths - {real / _MAVEN}) | set((real / _MAVEN).glob("*"))
+    for path in sorted(paths, key=lambda path: path.parts):
         if path.is_relative_to(real / _PNPM):  # pnpm must be able to write its store in the private home
             continue
         if real in path.parents and ".." not in path.parts and linked.isdisjoint(path.parents):
@@ -56,6 +63,8 @@ def create(private: Path, real: Path, visible: Iterable[Path], npmrc: Path | Non
             _copy_package_settings(name, file, partial / name)
     if real / _YARN not in linked:
         _quiet_yarn(partial / _YARN, private)
+    if state:
+        java_downloads.provide(state, partial)
     with suppress(OSError):  # another thread was faster
         partial.rename(private)
     remove_tree(partial)

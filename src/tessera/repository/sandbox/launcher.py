@@ -23,10 +23,20 @@ from tessera.repository.config import Workspace
 from tessera.repository.git import git_crypt
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.state_directory import homes, signing_directory
-from tessera.repository.git.worktree import Worktree
+from tessera.repository.git.worktree import CHECK_WORKTREE, Worktree
 from tessera.repository.processes import environment, strays
-from tessera.repository.processes.launcher import NO_VARIABLES, Command, Launcher
-from tessera.repository.sandbox import allowed_hosts, home, package_settings, policy, siblings, toolchains
+from tessera.repository.processes.launcher import NO_VARIABLES, Command, CommandResult, Launcher
+from tessera.repository.sandbox import (
+    allowed_hosts,
+    home,
+    java,
+    java_downloads,
+    package_settings,
+    policy,
+    siblings,
+    toolchains,
+    user_database,
+)
 from tessera.repository.sandbox.backend import PYTHON
 from tessera.repository.sandbox.policy import Access, Mode, Policy
 from tessera.repository.sandbox.sandbox import Sandbox
@@ -68,10 +78,28 @@ class SandboxLauncher(Launcher):
         defaults = {"TMPDIR": temporary, "TMPPREFIX": f"{temporary}/zsh", "CLAUDE_CODE_TMPDIR": temporary}
         complete = {**defaults, **complete}
         complete[home.PATH_COPY] = complete.get("PATH", "")
+        users = (
+            user_database.mounts(self.worktree.private, self.home)
+            if backend.has_standard_directories()
+            else []
+        )
+        if not users:
+            complete |= java.directory_variables(complete, self.home, temporary)
+        allowed = replace(allowed, mounts=(*allowed.mounts, *users))
         confined = backend.confine(allowed, [program, *arguments], complete)
-        return Command(
-            confined.argv, self.without_tokens(confined.env)
-        )  # a wrapper gets the worker's variables
+        variables = self.without_tokens(confined.env)  # a wrapper gets the worker's variables
+        proxy_url = None if allowed.hosts is None else confined.env.get("HTTPS_PROXY")
+        java.write_maven_settings(self.home, Path.home(), allowed, proxy_url)
+        if proxy_url:
+            variables |= java.proxy_variables(variables, proxy_url)
+        return Command(confined.argv, variables)
+
+    def run(self, command: str | Sequence[str], **options: Any) -> CommandResult:
+        """Run a command to its end. Later sandboxes get what Maven and Gradle download in a check."""
+        result = super().run(command, **options)
+        if self.worktree.name == CHECK_WORKTREE and not (result.timed_out or result.servers):
+            java_downloads.keep(self._repository.clone.state, self.home, Path.home())
+        return result
 
     def start(self, argv: Sequence[str], **options: Any) -> ChildProcess:
         """Start a sandboxed process.
@@ -169,7 +197,8 @@ class SandboxLauncher(Launcher):
             for paths in (settings.read, settings.write)
         )
         npmrc = None if os.path.lexists(self.worktree.path / ".npmrc") else checkout.root / ".npmrc"
-        home.create(self.home, real_home, filter(os.path.exists, [*tools, *read, *write]), npmrc)
+        visible = filter(os.path.exists, [*tools, *read, *write])
+        home.create(self.home, real_home, visible, npmrc, self._repository.clone.state)
         home.add_links(self.home, real_home, [*read, *write])
         temporary.mkdir(exist_ok=True)
         git_read, git_write = self.worktree.agent.sandbox_paths()

@@ -14,11 +14,14 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
+from xml.etree.ElementTree import Element, ParseError, tostring
 
 import yaml
+from defusedxml import ElementTree
 
 from tessera.agent_programs.record import table
 
+MAVEN: Final = ".m2/settings.xml"
 # Relative to the home directory, each with the variable that moves it.
 IN_HOME: Final = {
     ".npmrc": "NPM_CONFIG_USERCONFIG",
@@ -33,6 +36,7 @@ IN_HOME: Final = {
     ".cargo/config.toml": "",
     ".config/go/env": "GOENV",
     "Library/Application Support/go/env": "",
+    MAVEN: "",
 }
 _CERTIFICATE_KEYS: Final = "cert|cafile|cainfo|httpsCaFilePath"
 _HARMLESS_KEY: Final = re.compile(
@@ -40,6 +44,12 @@ _HARMLESS_KEY: Final = re.compile(
     r"|(extra[-_])?index([-_]url)?|find[-_]links|trusted[-_]host|allow-insecure-host|native-tls|index-strategy"
     rf"|python-install-mirror|url|name|default|explicit|replace-with|{_CERTIFICATE_KEYS}"
     r"|legacy-peer-deps|strict-peer-dependencies|auto-install-peers|node-linker|manage-package-manager-versions"
+)
+# Maven keeps logins in `servers`, in a proxy's `username` and `password`, and in a profile's `properties`.
+_HARMLESS_ELEMENT: Final = re.compile(
+    r"mirrors?|mirrorOf|blocked|(pluginR|r)epositor(y|ies)|id|name|url|layout|releases|snapshots|enabled"
+    r"|(update|checksum)Policy|(activeP|p)rofiles?|activation|activeByDefault|jdk|pluginGroups?"
+    r"|prox(y|ies)|active|protocol|host|port|nonProxyHosts"
 )
 _ASSIGNMENT: Final = re.compile(r"""["']?(?P<key>(?:@[\w.-]+:)?[^\s=:"']+)["']?\s*[=:\s]\s*(?P<value>.*)""")
 _URL: Final = re.compile(r"""(?P<scheme>https?://)(?:[^/\s"']*@)?(?P<rest>[^\s"',|]+)""")
@@ -85,8 +95,23 @@ def harmless_part(name: str, text: str) -> str:
         if name.endswith((".yml", ".yaml")):
             document = yaml.safe_load(text)
             return yaml.safe_dump(_pruned(document)) if isinstance(document, dict) else ""
+        if name.endswith(".xml"):
+            root = _pruned_element(parse_xml(text))
+            return tostring(root, encoding="unicode") if len(root) else ""
         return "".join(f"{line}\n" for line in _harmless_lines(text))
     return ""
+
+
+def parse_xml(text: str) -> Element:
+    """Parse Maven's settings, without their namespace. Invalid text counts as empty."""
+    try:
+        root: Element = ElementTree.fromstring(text.strip())
+    except (ParseError, ValueError):
+        return Element("settings")
+    root.attrib.clear()
+    for element in root.iter():
+        element.tag = element.tag.rpartition("}")[2]
+    return root
 
 
 def has_credentials(file: Path) -> bool:
@@ -132,6 +157,14 @@ def _pruned(settings: dict[Any, Any]) -> dict[str, Any]:
         if isinstance(value, dict) or _HARMLESS_KEY.fullmatch(str(key)):
             kept[str(key)] = _cleaned(value)
     return {key: value for key, value in kept.items() if value != {} and key != "env"}
+
+
+def _pruned_element(element: Element) -> Element:
+    """Return a copy with only the harmless elements, and without credentials in their text."""
+    copy = Element(element.tag)
+    copy.text = f" {_without_credentials(element.text or '').strip()} "  # a space ends a URL
+    copy.extend(_pruned_element(child) for child in element if _HARMLESS_ELEMENT.fullmatch(child.tag))
+    return copy
 
 
 def _cleaned(value: Any) -> Any:
