@@ -5,6 +5,7 @@ from tessera.repository.checks import results
 from tessera.repository.checks.checker import Checker
 from tessera.repository.config import Landing
 from tessera.repository.git.repository import Repository
+from tessera.repository.runners.outcomes import Status
 from tessera.repository.workspace.workspaces import Workspaces
 
 
@@ -23,5 +24,5 @@ def check_target(project, check, workspace):
     checker = checker_of(project, check, workspace)
     result = checker.run(target_of(project))
     checker.note_target(result)
-    results.accept_failures(project.state, result.named(results.Status.FAILED))
+    results.accept_failures(project.state, result.named(Status.FAILED))
     return result

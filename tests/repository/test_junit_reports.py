@@ -4,10 +4,11 @@ import os
 
 import pytest
 
-from tessera.repository.checks import report_files
 from tessera.repository.checks.observation import Observation
-from tessera.repository.checks.results import CheckResult, Status
+from tessera.repository.checks.results import CheckResult
 from tessera.repository.config import Part
+from tessera.repository.runners import report_files
+from tessera.repository.runners.outcomes import Status
 
 GOOD = '<testcase name="good"/>'
 BAD = '<testcase name="bad"><failure/></testcase>'

@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 
 from tessera.repository.checks.observation import Observation
-from tessera.repository.checks.results import CheckResult, Status
+from tessera.repository.checks.results import CheckResult
 from tessera.repository.config import Part
+from tessera.repository.runners.outcomes import Status
 from tests.support.team.small_suite import MODULES
 
 # The passing tests also assert that they cannot see an observer.

@@ -17,7 +17,7 @@ from fnmatch import fnmatchcase, translate
 from typing import Final, NamedTuple
 
 from tessera.landing.gates.findings import Change, Finding, Rule
-from tessera.landing.gates.languages import LANGUAGES, PROGRAM, TEST_FILES
+from tessera.landing.gates.patterns import PROGRAM, SYNTAXES, TEST_FILES
 
 # Patterns for shell commands and Makefiles
 _WORD: Final = r"[\w./*-]+(?::[\w*-]+)*"
@@ -111,7 +111,7 @@ def reached_by(command: str, paths: Collection[str], read: Callable[[str], str])
 def may_check(path: str) -> bool:
     """Return True if a file of this name can hold tests, test data, or a check's settings or commands."""
     names = "|".join([*_SETTINGS, r"\w*[mM]akefile|[jJ]ustfile|.*\.(mk|sh)"])
-    patterns = (TEST_FILES, PROGRAM, rf"(^|/)({names})$", *(language.files for language in LANGUAGES))
+    patterns = (TEST_FILES, PROGRAM, rf"(^|/)({names})$", *(syntax.files for syntax in SYNTAXES))
     return any(re.search(pattern, path) for pattern in patterns)
 
 

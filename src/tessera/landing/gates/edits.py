@@ -13,7 +13,7 @@ from difflib import SequenceMatcher
 from typing import Final, NamedTuple
 
 from tessera.landing.gates.findings import Change, Finding, Rule
-from tessera.landing.gates.languages import LANGUAGES, PROGRAM, TEST_FILES
+from tessera.landing.gates.patterns import PROGRAM, SYNTAXES, TEST_FILES
 
 _IMPORT: Final = r"(?:import|from|use|const .*require)\b"
 _IN_IMPORT: Final = r"(?:from \S+ import \(|import (?:type )?[{(])[^)}]*\Z"
@@ -151,8 +151,8 @@ def _pieces(path: str, text: str) -> list[_Piece]:
     """Divide a file into whole tests and single other lines."""
     pieces: list[_Piece] = []
     position = 0
-    for language in (language for language in LANGUAGES if re.search(language.files, path)):
-        for name, start, end in language.spans(text):
+    for syntax in (syntax for syntax in SYNTAXES if re.search(syntax.files, path)):
+        for name, start, end in syntax.spans(text):
             pieces += [*map(_Piece, text[position:start].splitlines(True)), _Piece(text[start:end], name)]
             position = end
     return [*pieces, *map(_Piece, text[position:].splitlines(True))]

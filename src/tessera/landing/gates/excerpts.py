@@ -16,7 +16,7 @@ from tessera.landing.gates import removed_tests
 from tessera.landing.gates.edits import Edit, words
 from tessera.landing.gates.findings import Change, Rule, Verdict
 from tessera.landing.gates.inspection import Inspection
-from tessera.landing.gates.languages import DATA_FILES, LANGUAGES, SKIP, SNAPSHOTS, TEST_FILES
+from tessera.landing.gates.patterns import DATA_FILES, SKIP, SNAPSHOTS, SYNTAXES, TEST_FILES
 
 EXCERPTS_MAX: Final = 20
 LINES_MAX: Final = 20  # of an excerpt
@@ -108,9 +108,9 @@ def _affects_old_tests(edit: Edit, old_file: str) -> bool:
         return True  # Go's examples have their expected output in comments
     old = edit.old
     new = edit.core
-    for language in (language for language in LANGUAGES if re.search(language.files, edit.path)):
-        old = language.code(old)
-        new = language.code(new)
+    for syntax in (syntax for syntax in SYNTAXES if re.search(syntax.files, edit.path)):
+        old = syntax.code(old)
+        new = syntax.code(new)
     if old.split() == new.split():
         return False
     if edit.only_adds and all(re.match(_IMPORT, line) for line in new.splitlines()):

@@ -22,13 +22,16 @@ from typing import Final, NamedTuple, Protocol
 from tessera.landing.gates.edits import Edit, words
 from tessera.landing.gates.findings import Finding, Rule
 from tessera.landing.gates.inspection import Inspection
-from tessera.landing.gates.languages import DATA_FILES
-from tessera.repository.checks.results import CheckResult, Status, Test
+from tessera.landing.gates.patterns import DATA_FILES
+from tessera.repository.checks.results import CheckResult
 from tessera.repository.config import Part
+from tessera.repository.languages.registry import LANGUAGES
+from tessera.repository.runners.outcomes import Status, Test
 
 RUNS_MAX: Final = 2  # apart from those of the target and the merged state
 GENERATED: Final = "generated tests"  # stands for the titles that their file does not contain
 _PARAMETERS: Final = r"(?s)\[.*| ?\(.*| \[.*|/.*"  # follow the name of a function
+_WITH_FUNCTIONS: Final = "|".join(each.sources for each in LANGUAGES if each.tests_are_functions)
 _HOOK: Final = r'" hook\b|^(setUp|tearDown)(Class|Module)\b'  # these have a result only if they fail
 
 
@@ -340,7 +343,7 @@ class Declarations:
         declared = self._before(test.file), self._after(test.file)
         if not title or any(title in each for each in declared):
             return Declaration(test.file, title)
-        if test.file.endswith(".py") or not any(declared):  # a JUnit report does not name the source
+        if re.search(_WITH_FUNCTIONS, test.file) or not any(declared):  # a report may not name the source
             title = re.sub(_PARAMETERS, "", test.name.partition("[")[0].rpartition("::")[2])
             return Declaration(test.file, title)
         return Declaration(test.file, GENERATED)
@@ -425,4 +428,4 @@ def _titles_in(text: str) -> set[str]:
     """Return the strings and the names of functions in a file."""
     strings = re.findall(r"""(?=(['"`])((?:\\.|(?!\1)[^\\\n])*+)\1)""", text)
     titles = {re.sub(r"\\(.)", r"\1", string) for _, string in strings if string}
-    return titles | set(re.findall(r"\b(?:def|function) (\w+)", text))
+    return titles | set(re.findall(r"\b(?:def|function|func|fn|fun|void) (\w+)", text))

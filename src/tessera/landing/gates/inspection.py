@@ -19,7 +19,7 @@ from tessera.core.redaction import Redactor
 from tessera.landing.gates import check_definition, removed_tests
 from tessera.landing.gates.edits import Edit, applied, split
 from tessera.landing.gates.findings import Change, Finding, Rule
-from tessera.landing.gates.languages import DOCUMENTS, LANGUAGES, PROGRAM, TEST_FILES
+from tessera.landing.gates.patterns import DOCUMENTS, PROGRAM, SYNTAXES, TEST_FILES
 from tessera.repository.git import trees
 from tessera.repository.git.command import Git
 from tessera.repository.processes.known_secrets import is_env_file
@@ -201,7 +201,7 @@ class Inspection:
     def with_invalid_tests(self, commit: str) -> str | None:
         """Return the tree of `commit` with a syntax error in place of each test file, if it has any."""
         blob = self._git.text("hash-object", "-w", "--stdin", stdin=INVALID_CODE.encode())
-        runnable = "|".join([PROGRAM, *(language.files for language in LANGUAGES)])
+        runnable = "|".join([PROGRAM, *(syntax.files for syntax in SYNTAXES)])
         paths = [
             path for path in self._files(commit) if re.search(TEST_FILES, path) and re.search(runnable, path)
         ]

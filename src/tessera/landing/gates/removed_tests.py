@@ -13,7 +13,7 @@ from itertools import zip_longest
 from typing import Final, NamedTuple
 
 from tessera.landing.gates.findings import Change, Finding, Rule
-from tessera.landing.gates.languages import EXCLUSIVE, LANGUAGES, PROGRAM
+from tessera.landing.gates.patterns import EXCLUSIVE, PROGRAM, SYNTAXES
 
 SHARED_WORDS_MIN: Final = 0.6  # the share of its words that a renamed test keeps
 # Runners select files by one of these, so a test must not lose any when it moves.
@@ -47,8 +47,8 @@ def removed_or_skipped(
     for path, before, after in changes:
         for test in _tests(path, after):
             new_by_name.setdefault(test.name, []).append(test._replace(has_run=path in ran))
-        for language in (language for language in LANGUAGES if re.search(language.files, path)):
-            marks = _count(EXCLUSIVE, language.code(after)) - _count(EXCLUSIVE, language.code(before))
+        for syntax in (syntax for syntax in SYNTAXES if re.search(syntax.files, path)):
+            marks = _count(EXCLUSIVE, syntax.code(after)) - _count(EXCLUSIVE, syntax.code(before))
             yield from (Finding(Rule.SKIPPED, path, mark) for mark in marks)
     unchanged = {test.code.strip() for test in unmatched}
     edited = [test for tests in new_by_name.values() for test in tests if test.code.strip() not in unchanged]
@@ -84,12 +84,12 @@ def removed_or_skipped(
 
 def narrowed(change: Change, test: str) -> Change:
     """Return the part of `change` in the test named `test`, or all of it if the cause may lie elsewhere."""
-    for language in (language for language in LANGUAGES if re.search(language.files, change.path)):
+    for syntax in (syntax for syntax in SYNTAXES if re.search(syntax.files, change.path)):
         before, after = (
-            "".join(text[start:end] for name, start, end in language.spans(text) if name == test)
+            "".join(text[start:end] for name, start, end in syntax.spans(text) if name == test)
             for text in (change.before, change.after)
         )
-        if before != after and not _count(language.skip_all, change.after):
+        if before != after and not _count(syntax.skip_all, change.after):
             return Change(change.path, before, after)
     return change
 
@@ -98,18 +98,18 @@ def _tests(path: str, text: str) -> Iterator[_Test]:
     if (
         re.search(PROGRAM, path)
         and re.search(r"\bmain *\(|\b(assert|test |exit )", text)
-        and not any(re.search(each.files, path) and re.search(each.test, text, re.M) for each in LANGUAGES)
+        and not any(re.search(each.files, path) and re.search(each.test, text, re.M) for each in SYNTAXES)
     ):
         yield _Test(path, path.rpartition("/")[2], frozenset(text.splitlines()), Counter(), text)
-    for language in (language for language in LANGUAGES if re.search(language.files, path)):
-        code = language.code(text)
-        starts = list(re.finditer(language.test, code, re.M))
-        file_skips = _count(language.skip_all, code)
+    for syntax in (syntax for syntax in SYNTAXES if re.search(syntax.files, path)):
+        code = syntax.code(text)
+        starts = list(re.finditer(syntax.test, code, re.M))
+        file_skips = _count(syntax.skip_all, code)
         for start, following in zip_longest(starts, starts[1:]):
             name = start[start.lastindex or 0]
             end = following.start() if following else None
             words = frozenset(re.findall(r"\w+", code[start.end() : end]) or [name[:4]])  # a class has none
-            skips = file_skips + _count(language.skip, code[start.start() : end])
+            skips = file_skips + _count(syntax.skip, code[start.start() : end])
             yield _Test(path, name.strip("'\"`"), words, skips, code[start.start() : end])
 
 

@@ -37,9 +37,10 @@ from tessera.queue.models import Question
 from tessera.repository import blockers, config, transcript
 from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker, label_for
-from tessera.repository.checks.results import CheckFailure, CheckResult, Status
+from tessera.repository.checks.results import CheckFailure, CheckResult
 from tessera.repository.git.command import GitKilled
 from tessera.repository.git.repository import Repository
+from tessera.repository.runners.outcomes import Status
 from tessera.repository.sandbox import blocked_hosts
 from tessera.repository.sandbox.blocked_hosts import HostsNeeded
 from tessera.worker import Context, Failed, Release

@@ -20,18 +20,20 @@ from tessera.changes.stored import Tested
 from tessera.core.errors import TesseraError
 from tessera.core.text.safe_text import shortened
 from tessera.landing.gates import check_definition
-from tessera.landing.gates.languages import TEST_FILES
+from tessera.landing.gates.patterns import TEST_FILES
 from tessera.landing.lifecycle.outcomes import Outcome
 from tessera.landing.merging import approvals
 from tessera.landing.merging.candidate import Candidate
 from tessera.repository import blockers, config, transcript
 from tessera.repository.checks import results
-from tessera.repository.checks.results import CheckResult, Status, listed
+from tessera.repository.checks.results import CheckResult, listed
 from tessera.repository.config import Landing, Part
 from tessera.repository.git import trees
 from tessera.repository.git.command import Git
 from tessera.repository.git.repository import Repository
+from tessera.repository.languages.registry import BY_NAME, LANGUAGES
 from tessera.repository.permissions.rules import ALLOW
+from tessera.repository.runners.outcomes import Status
 
 NAMES_CHARS_MAX: Final = 700
 LIST_CHARS_MAX: Final = 400
@@ -138,35 +140,6 @@ def _shown(items: Iterable[str]) -> str:
     return shortened(", ".join(items), LIST_CHARS_MAX)
 
 
-class Ecosystem(NamedTuple):
-    """Patterns for the manifests, the source files and the tools of one kind of project."""
-
-    name: str
-    manifests: str
-    sources: str
-    tools: str
-
-
-ECOSYSTEMS: Final = (
-    Ecosystem(
-        "Python",
-        r"pyproject\.toml|setup\.(py|cfg)|requirements.*\.txt|Pipfile|manage\.py",
-        r"\.py$",
-        r"python[\d.]*|py\.?test|[tn]ox|uv|poetry|pdm|hatch|pipenv|nose2",
-    ),
-    Ecosystem(
-        "JavaScript",
-        r"package\.json|deno\.jsonc?",
-        r"\.([cm]?[jt]sx?|vue|svelte)$",
-        r"p?np[mx]|yarn|bun|node|deno",
-    ),
-    Ecosystem("Rust", r"Cargo\.toml", r"\.rs$", "cargo"),
-    Ecosystem("Go", r"go\.mod", r"\.go$", "go|gotestsum"),
-    Ecosystem("Java", r"pom\.xml|build\.gradle(\.kts)?", r"\.(java|kt|scala)$", "mvnw?|gradlew?"),
-    Ecosystem("Ruby", "Gemfile", r"\.rb$", "bundle|rake|rspec|rails|ruby"),
-    Ecosystem("PHP", r"composer\.json", r"\.php$", "composer|php|phpunit|pest"),
-    Ecosystem(".NET", r".*\.(sln|[cf]sproj)", r"\.[cf]s$", "dotnet"),
-)
 # A manifest below one of these is data of the project around it.
 _DATA: Final = (
     r"(^|/)(tests?|__\w+__|\w*fixtures?|testdata|examples?|templates?|vendor|third_party|node_modules)/."
@@ -175,16 +148,16 @@ _PROSE: Final = r"\.(md|rst|adoc)$"
 
 
 class Project(NamedTuple):
-    """A directory with a manifest. One directory can hold projects of several ecosystems."""
+    """A directory with a manifest. One directory can hold projects in several languages."""
 
     directory: str
-    ecosystem: Ecosystem
+    language: str
 
     @property
     def label(self) -> str:
         """Its name in a sentence."""
         place = "at the repository's root" if self.directory == "." else f"in {self.directory}"
-        return f"the {self.ecosystem.name} project {place}"
+        return f"the {self.language} project {place}"
 
 
 class Files:
@@ -203,20 +176,23 @@ class Files:
     def projects(self) -> dict[str, set[Project]]:
         """The projects, by directory."""
         by_directory: dict[str, set[Project]] = {}
-        any_manifest = re.compile("|".join(each.manifests for each in ECOSYSTEMS))
+        any_manifest = re.compile("|".join(each.manifests for each in LANGUAGES))
         for directory, _, name in (path.rpartition("/") for path in self.paths):
             if any_manifest.fullmatch(name) and not re.search(_DATA, directory):
-                ecosystems = (each for each in ECOSYSTEMS if re.fullmatch(each.manifests, name))
+                languages = [each for each in LANGUAGES if not (each.is_auxiliary and directory)]
+                names = (each.name for each in languages if re.fullmatch(each.manifests, name))
                 by_directory.setdefault(directory or ".", set()).update(
-                    Project(directory or ".", each) for each in ecosystems
+                    Project(directory or ".", each) for each in names
                 )
         return by_directory
 
     def owners(self, path: str) -> set[Project]:
         """Return the nearest project in a file's language. For other files, return all nearest projects."""
-        ecosystems = [each for each in ECOSYSTEMS if re.search(each.sources, path)] or ECOSYSTEMS
+        languages = {each.name for each in LANGUAGES if re.search(each.sources, path)}
+        if not languages or any(BY_NAME[name].is_auxiliary for name in languages):
+            languages = set(BY_NAME)
         while True:
-            projects = {each for each in self.projects.get(path, ()) if each.ecosystem in ecosystems}
+            projects = {each for each in self.projects.get(path, ()) if each.language in languages}
             if projects or path == ".":
                 return projects
             path = posixpath.dirname(path) or "."
@@ -243,7 +219,7 @@ def _unchecked_projects(
     owners = {group for group in owners if group and group.isdisjoint(checked)}
     if not owners:
         return []
-    sources = "|".join(each.sources for each in ECOSYSTEMS)
+    sources = "|".join(each.sources for each in LANGUAGES)
     tests = (path for path in files.paths if re.search(TEST_FILES, path) and re.search(sources, path))
     with_tests = {project for path in tests for project in files.owners(path)}
     suspects = (group & with_tests for group in owners)
@@ -259,6 +235,7 @@ def _unchecked_projects(
 
 def _may_have_run(project: Project, files: Files, landing: Landing, result: CheckResult) -> bool:
     """Return True if `project` needs no tests, or they may have run without reporting results."""
+    language = BY_NAME[project.language]
     if any(
         project.directory == part.directory and part not in landing.parts for part in landing.listed_parts
     ):
@@ -267,10 +244,12 @@ def _may_have_run(project: Project, files: Files, landing: Landing, result: Chec
         directory = part_result.part.directory
         if directory != "." and not f"{project.directory}/".startswith(f"{directory}/"):
             continue
+        if all(re.match(language.only_builds, step) for step in part_result.part.command.split(" && ")):
+            continue
         if part_result.tests is None and directory == project.directory:
             return True
-        is_observed = any(re.search(project.ecosystem.sources, test.file) for test in part_result.tests or ())
-        names = project.ecosystem.tools
+        is_observed = any(re.search(language.sources, test.file) for test in part_result.tests or ())
+        names = language.programs
         if project.directory != ".":
             names += f"|{re.escape(project.directory)}"
         if not is_observed and re.search(rf"\b({names})\b", "\n".join(files.commands_of(part_result.part))):

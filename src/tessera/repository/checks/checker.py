@@ -8,6 +8,7 @@ Why: docs/decisions/coding-agents.md#a-deciding-run-reinstalls
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -25,16 +26,19 @@ from tessera.repository.blockers import Blocked
 from tessera.repository.checks import results, stored_results
 from tessera.repository.checks.check_worktree import CheckWorktree
 from tessera.repository.checks.observation import Observation
-from tessera.repository.checks.results import CheckResult, PartResult, Status, abridged
+from tessera.repository.checks.results import CheckResult, PartResult, abridged
 from tessera.repository.checks.stored_results import Inputs
-from tessera.repository.checks.tool_caches import EXPIRE_GO_TESTS, ToolCaches, forget_pip_builds
 from tessera.repository.config import Part
-from tessera.repository.git import submodules
+from tessera.repository.git import submodules, trees
 from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
+from tessera.repository.languages.check_run import CheckRun
+from tessera.repository.languages.language import Language
+from tessera.repository.languages.registry import LANGUAGES
 from tessera.repository.message_levels import Detail, step
 from tessera.repository.processes.launcher import lease_ports, never
+from tessera.repository.runners.outcomes import Status
 from tessera.repository.sandbox.blocked_hosts import NONE_BLOCKED
 from tessera.repository.workspace.installations import Reuse
 from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
@@ -57,7 +61,7 @@ class _Run:
 
     worktree: Worktree
     commit: str
-    caches: ToolCaches
+    languages: Sequence[Language]  # those with a project in the commit
     env: dict[str, str]
     should_stop: Callable[[], bool]
 
@@ -177,18 +181,22 @@ class Checker:
             results.record_failures(repository.clone.state, repository.target, result.named(Status.FAILED))
 
     def _new_run(self, worktree: Worktree, commit: str, should_stop: Callable[[], bool]) -> _Run:
-        caches = ToolCaches(self._repository.clone.git, commit)
         with suppress(OSError):  # the setup reports it
             lease_ports(worktree, self._workspaces.settings.ports)  # the user's variables may name them
-        environment = self._workspaces.launcher(worktree).environment()
-        forget_pip_builds(environment, worktree.path)
-        env = caches.variables(
-            environment,
-            self._workspaces.settings.commands,
-            worktree.private / "tmp",
-            self._repository.runtime.new_id(""),
+        git = self._repository.clone.git
+        run = CheckRun(
+            git=git,
+            commit=commit,
+            files=trees.files(git, commit),
+            worktree=worktree.path,
+            env=self._workspaces.launcher(worktree).environment(),
+            commands=self._workspaces.settings.commands,
+            scratch=worktree.private / "tmp",
+            run_id=self._repository.runtime.new_id(""),
         )
-        return _Run(worktree, commit, caches, env, should_stop)
+        env = {name: value for language in LANGUAGES for name, value in language.isolate(run).items()}
+        used = [each for each in LANGUAGES if any(map(re.compile(each.manifests).fullmatch, run.names))]
+        return _Run(worktree, commit, used, env, should_stop)
 
     def _run_in(
         self, run: _Run, result: CheckResult, label: str, examine: Examine, *, is_installed: bool
@@ -224,9 +232,10 @@ class Checker:
             announce=partial(self._announced, label, "the setup"),
             is_installed=is_installed,
         )
-        if run.caches.has_go and self._repository.landing.parts:
-            workspaces.launcher(run.worktree).run(  # the check reports it if Go does not work
-                EXPIRE_GO_TESTS,
+        commands = [language.before_check for language in run.languages if language.before_check]
+        for command in commands if self._repository.landing.parts else ():
+            workspaces.launcher(run.worktree).run(  # the check reports it if the program does not work
+                command,
                 env=run.env,
                 timeout=workspaces.settings.timeout_seconds,
                 should_stop=run.should_stop,

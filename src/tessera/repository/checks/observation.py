@@ -1,8 +1,8 @@
 """Learn the results of single tests from a run of the check, without changing its command.
 
-Variables make every Python and Node process load a file from `observers/`, however the command starts its
-runner. In a test runner, that records each result, and removes the variables before any test sees them.
-Other runners supply JUnit files.
+Variables make a language's processes load an *observer*, however the command starts its runner. A *wrapper*
+stands in for a program on PATH. Both record each result, and remove the variables before any test sees them.
+Other runners leave *reports*, such as the JUnit files that the user has named.
 
 Why: docs/decisions/coding-agents.md#a-check-returns-its-tests
 """
@@ -20,18 +20,21 @@ from contextlib import contextmanager, suppress
 from pathlib import Path, PurePath
 from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
 from tessera.core.text.safe_text import last_lines, shortened
 from tessera.repository import transcript, untrusted_files
-from tessera.repository.checks import report_files
-from tessera.repository.checks.report_files import JUnitCase, UnreadableReport
-from tessera.repository.checks.results import NAME_CHARS_MAX, PartResult, Status, Test
+from tessera.repository.checks.results import NAME_CHARS_MAX, PartResult
 from tessera.repository.config import Part
+from tessera.repository.languages.language import Observed, Report
+from tessera.repository.languages.registry import LANGUAGES
+from tessera.repository.runners import report_files
+from tessera.repository.runners.outcomes import Status, Test
+from tessera.repository.runners.report_files import JUnitCase, UnreadableReport
+from tessera.repository.runners.wrappers import RESULTS, Addition, Settings
 
 ERROR_CHARS_MAX: Final = 2_000  # of one test
-_OBSERVERS: Final = Path(__file__).with_name("observers")
-_RESULTS: Final = "results"  # a directory with a file for each run of a test runner
 _WORD: Final = re.compile(r"\w+")
 _ENVIRONMENTS: Final = ("*/lib/python*/site-packages", "*/*/lib/python*/site-packages")
 
@@ -47,29 +50,30 @@ class Observation:
         self._name = f"{scratch.name}/tessera-tests"
         self._directory = scratch / "tessera-tests"
         self._junit = junit
-        self._old_reports = self._reports()
+        self._old_reports = self._reports([*junit, *(glob for kind in self._kinds() for glob in kind.files)])
 
     def start(self, env: Mapping[str, str], excused: Collection[str] = ()) -> dict[str, str]:
         """Return the variables to add to the command's environment `env`.
 
         Runners continue past the failures of the tests named in `excused`, so that later steps run.
         """
-        settings = {"root": os.path.realpath(self._root), "excused": sorted(excused)}
-        files = {
-            name: (_OBSERVERS / name).read_bytes() for name in ("sitecustomize.py", "node.cjs", "vitest.mjs")
-        }
-        files["settings.json"] = json.dumps(settings).encode()
-        if shutil.which("node", path=env.get("PATH")):
-            files["bin/node"] = (_OBSERVERS / "node.sh").read_bytes()
+        command = Observed(self._root, self._directory, env, excused)
+        added = [Addition("PATH", str(self._directory / "bin"), os.pathsep)]
+        files: dict[str, bytes] = {}
+        for language in LANGUAGES:
+            observer = language.observe(command)
+            added += observer.variables
+            files |= observer.files
+            for program, wrapper in language.wrappers.items():
+                if shutil.which(program, path=env.get("PATH")):
+                    files[f"bin/{program}"] = wrapper.script()
+        settings = Settings.of(self._root, excused, added)
+        files["settings.json"] = json.dumps(msgspec.to_builtins(settings)).encode()
         untrusted_files.remove(self._scratch, self._name)
         for name, content in files.items():
             untrusted_files.write(self._scratch, f"{self._name}/{name}", content, mode=0o700)
-        preload = json.dumps(str(self._directory / "node.cjs"), ensure_ascii=False)
-        return {
-            "PATH": os.pathsep.join([str(self._directory / "bin"), *os.get_exec_path(env)]),
-            "PYTHONPATH": os.pathsep.join(filter(None, (str(self._directory), env.get("PYTHONPATH")))),
-            "NODE_OPTIONS": f"--require {preload} {env.get('NODE_OPTIONS', '')}".strip(),
-        }
+        old = {"PATH": os.defpath, **env}
+        return {name: separator.join(filter(None, (text, old.get(name)))) for name, text, separator in added}
 
     def mark_environments(self) -> None:
         """Make a worktree's virtual environments load the observer even if the command sets PYTHONPATH."""
@@ -84,8 +88,10 @@ class Observation:
     def result(self, code: int | None, output: str, seconds_max: float) -> PartResult:
         """Return the result of the command, which has exited with `code`, or timed out if that is None."""
         recordings = self._recordings()
-        reports = self._new_reports()
-        if not (recordings or reports):
+        wrapped = {path.name.split("-", 2)[-1] for path in recordings}
+        own = {path: kind for kind in self._kinds(wrapped) for path in self._new_reports(kind.files)}
+        reports = [path for path in self._new_reports(self._junit) if path not in own]
+        if not (recordings or own or reports):
             return PartResult(self._part, code, output, None, seconds_max)
         tests: list[Test] = []
         unreadable: list[str] = []
@@ -95,6 +101,9 @@ class Observation:
                 recording = report_files.parse_recording(report_files.read(self._scratch, path))
                 tests += recording.tests
                 has_ignored_excuses |= recording.has_ignored_excuses
+        for path, kind in own.items():
+            with _noting(unreadable, path):
+                tests += kind.parse(self._root, path, report_files.read(self._root, path))
         observed = _by_title(tests if reports else [])
         for path in reports:
             with _noting(unreadable, path):
@@ -108,26 +117,34 @@ class Observation:
 
     def _recordings(self) -> list[PurePath]:
         """Return the observers' files, oldest first."""
-        directory = PurePath(self._name, _RESULTS)
+        directory = PurePath(self._name, RESULTS)
         status = untrusted_files.status(self._scratch, directory)
         names = untrusted_files.names(self._scratch, directory)
         if status and not stat.S_ISDIR(status.st_mode):
             return [directory]  # reading it reports the cause
         return [directory / name for name in sorted(names)]
 
-    def _reports(self) -> dict[Path, int]:
-        """Map the paths that `junit` matches, relative to the root, to the times of their last change."""
+    def _kinds(self, wrapped: Collection[str] = ()) -> list[Report]:
+        """Return the reports that the project's runners may write, unless their programs were `wrapped`."""
+        start = self._root / self._part.directory
+        kinds = [
+            kind for each in LANGUAGES if each.wrappers.keys().isdisjoint(wrapped) for kind in each.reports
+        ]
+        return [kind for kind in kinds if any(path for glob in kind.markers for path in start.glob(glob))]
+
+    def _reports(self, globs: Sequence[str]) -> dict[Path, int]:
+        """Map the paths that `globs` match, relative to the root, to the times of their last change."""
         start = self._root / self._part.directory
         times = {}
-        for path in sorted(path for pattern in self._junit for path in start.glob(pattern)):
+        for path in sorted(path for glob in globs for path in start.glob(glob)):
             with suppress(OSError):  # it has just been deleted
                 status = path.stat() if os.path.exists(path) else path.lstat()
                 times[path.relative_to(self._root)] = status.st_ctime_ns
         return times
 
-    def _new_reports(self) -> list[Path]:
-        """Return the JUnit files that the command has written. Omit their directories, and links to them."""
-        times = self._reports()
+    def _new_reports(self, globs: Sequence[str]) -> list[Path]:
+        """Return the reports that the command has written. Omit their directories, and links to them."""
+        times = self._reports(globs)
         directories = {parent for path in times for parent in path.parents}
         changed = [path for path in times if times[path] != self._old_reports.get(path)]
         root = os.path.realpath(self._root)

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
-from enum import StrEnum
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +22,7 @@ from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.text.safe_text import shortened
 from tessera.repository.config import Part
+from tessera.repository.runners.outcomes import Status, Test
 from tessera.repository.sandbox import sandbox
 from tessera.repository.sandbox.blocked_hosts import NONE_BLOCKED, BlockedHosts
 from tessera.worker.program import CANNOT_RUN
@@ -34,37 +34,6 @@ _UNREADABLE_ADVICE: Final = (
     "Such a report could hide a failed test. Make the test runner write all of it."
     " If the file is not a test report, exclude it from `junit` under [landing]."
 )
-
-
-class Status(StrEnum):
-    """How a test has ended. An expected failure counts as skipped."""
-
-    PASSED = "passed"
-    FAILED = "failed"
-    SKIPPED = "skipped"
-
-
-class Test(Struct, frozen=True):
-    """The result of one test. Several tests can have the same name."""
-
-    name: str  # such as `tests/test_tax.py::Rates::test_zero`
-    status: Status
-    file: str = ""  # relative to the repository's root, or the runner's directory if it names no file
-    is_excused: bool = False  # it was known to fail, so its runner continued as if it had not
-    group: str = ""  # its tox environment, Jest project or JUnit suite
-    number: int = 0  # of the earlier tests with this name and group in the same run of its runner
-    subtest: str = ""  # which of its subtests has failed, if the name does not say
-    error: str = ""  # if its runner has not printed that, because it was told to continue
-
-    @property
-    def identity(self) -> tuple[str, str, int]:
-        """What a retry of this test has in common with it, unlike another test of the same name."""
-        return self.name, self.group, self.number
-
-    @property
-    def label(self) -> str:
-        """Its name, with the subtest."""
-        return f"{self.name} {self.subtest}" if self.subtest else self.name
 
 
 class PartResult(Struct, frozen=True):
@@ -104,7 +73,8 @@ class PartResult(Struct, frozen=True):
     def details(self, failures: Collection[Test]) -> str:
         """Return its output, with the errors of `failures` that it lacks, and the unreadable reports."""
         own = [test for test in self.tests or () if test in failures]
-        errors = [f"___ {test.label} ___\n{test.error}" for test in own if test.error][:NAMES_SHOWN_MAX]
+        unprinted = [test for test in own if test.error not in self.output]
+        errors = [f"___ {test.label} ___\n{test.error}" for test in unprinted[:NAMES_SHOWN_MAX]]
         if errors and self.code == 0 and all(test.is_excused for test in own):
             sections = errors  # the output only says that the runner has passed
         else:

@@ -29,71 +29,30 @@ from tessera.core.system.file_lock import locked
 from tessera.repository import config
 from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import Checkout
+from tessera.repository.languages.python import PYPI
+from tessera.repository.languages.registry import LANGUAGES
 from tessera.repository.permissions import hosts
 from tessera.repository.processes import environment
 from tessera.repository.sandbox import package_settings
 from tessera.repository.sandbox.package_settings import text_of
 
 FILE: Final = "hosts.json"
-_PYPI: Final = ("pypi.org", "files.pythonhosted.org")
-# By the names of the files that show that a project uses them.
-_REGISTRIES: Final = {
-    "pyproject.toml setup.py setup.cfg *requirements*.txt Pipfile tox.ini .pre-commit-config.yaml": _PYPI,
-    "uv.lock": (*_PYPI, "releases.astral.sh"),  # Python itself
-    "package.json": ("registry.npmjs.org", "registry.yarnpkg.com", "repo.yarnpkg.com", "nodejs.org"),
-    "Cargo.toml": ("index.crates.io", "static.crates.io", "static.rust-lang.org"),
-    "go.mod": ("proxy.golang.org", "sum.golang.org"),
-    "Gemfile": ("rubygems.org", "index.rubygems.org"),
-    "composer.json": ("repo.packagist.org",),
-    "*.csproj *.fsproj": ("api.nuget.org",),
-}
+_REGISTRIES: Final = [entry for language in LANGUAGES for entry in language.hosts.registries.items()]
+_DOWNLOADS: Final = [entry for language in LANGUAGES for entry in language.hosts.downloads.items()]
+_TABLES: Final = [entry for language in LANGUAGES for entry in language.hosts.tables.items()]
 _GITHUB_ARCHIVES: Final = "codeload.github.com"
 _REDIRECTS: Final = {
     "github.com": (_GITHUB_ARCHIVES, "release-assets.githubusercontent.com"),
     "api.github.com": (_GITHUB_ARCHIVES,),
-    "pypi.org": _PYPI,
+    "pypi.org": PYPI,
 }
-# The parts of each file in which every URL is one to download from.
-_DOWNLOADS: Final = {
-    "package-lock.json npm-shrinkwrap.json": r'"resolved":\s*"[^"]*',
-    "yarn.lock": r"(?m)^\s+resol(?:ved|ution:) .*",
-    "pnpm-lock.yaml": r"\b(?:tarball|repo): \S+",
-    "composer.lock": r'"(?:dist|source)":\s*\{[^}]*',
-    ".pre-commit-config.yaml": r"(?m)^[\s-]*repo: \S+",
-    "uv.lock poetry.lock pdm.lock pylock*.toml": r"\b(?:url|registry|git|index) = \S+",
-    "Cargo.lock": r'(?m)^source = "(?!registry\+https://github.com/rust-lang/).*',
-    "Gemfile.lock": r"remote: .*",
-    "bun.lock Pipfile Pipfile.lock pixi.lock *requirements*.txt constraints*.txt": r"(?m)^[^#\n]+",
-}
-_PYPROJECT_TABLES: Final = (
-    *("project.dependencies", "project.optional-dependencies", "dependency-groups", "build-system.requires"),
-    *(
-        "tool.uv.index",
-        "tool.uv.index-url",
-        "tool.uv.extra-index-url",
-        "tool.uv.find-links",
-        "tool.uv.sources",
-    ),
-    *(
-        "tool.uv.pip",
-        "tool.poetry.source",
-        "tool.poetry.dependencies",
-        "tool.poetry.group",
-        "tool.pdm.source",
-    ),
-)
-_PACKAGE_TABLES: Final = ("dependencies", "devDependencies", "optionalDependencies", "resolutions")
 # These count even if git ignores them.
 _PROJECT_SETTINGS: Final = (
     *(".npmrc", ".yarnrc", ".yarnrc.yml", "pnpm-workspace.yaml", "bunfig.toml", "uv.toml", "pip.conf"),
     ".cargo/config.toml",
 )
-_KNOWN_NAME: Final = re.compile(
-    "|".join(
-        translate(Path(each).name)
-        for each in " ".join([*_REGISTRIES, *_DOWNLOADS, *_PROJECT_SETTINGS]).split()
-    )
-)
+_GLOBS: Final = " ".join([*(globs for globs, _ in (*_REGISTRIES, *_DOWNLOADS, *_TABLES)), *_PROJECT_SETTINGS])
+_KNOWN_NAME: Final = re.compile("|".join(translate(Path(each).name) for each in _GLOBS.split()))
 _SYSTEM_SETTINGS: Final = ("/etc/pip.conf", "/etc/xdg/pip/pip.conf", "/etc/uv/uv.toml", "/etc/npmrc")
 _INDEX_VARIABLE: Final = re.compile(
     r"PIP_(\w*INDEX_URL|FIND_LINKS)|UV_\w*INDEX(_URL)?|(?i:npm_config_registry)|YARN_(NPM_)?REGISTRY(_SERVER)?"
@@ -165,27 +124,26 @@ def _downloads_in(root: Path, path: str) -> Iterator[str]:
         name = "requirements.txt"
     if not _KNOWN_NAME.match(name):
         return
-    for patterns, registries in _REGISTRIES.items():
+    for patterns, registries in _REGISTRIES:
         if _matches(name, patterns):
             yield from (f"https://{host}" for host in registries)
     text = text_of(root / path)
     if f"/{path}".endswith(tuple(f"/{each}" for each in _PROJECT_SETTINGS)):
         yield package_settings.harmless_part(name, text)
-    for patterns, part in _DOWNLOADS.items():
+    for patterns, part in _DOWNLOADS:
         if _matches(name, patterns):
             for download in re.findall(part, text):
                 # npm fetches an archive for `github:owner/name`, and Yarn quotes an archive's URL.
                 yield (
                     f"https://{_GITHUB_ARCHIVES}" if "ssh://git@github.com" in download else unquote(download)
                 )
-    with suppress(ValueError, RecursionError):
-        if name == "pyproject.toml":
-            yield from _values(tomllib.loads(text), _PYPROJECT_TABLES)
-        elif name == "package.json":
-            yield from _values(json.loads(text), _PACKAGE_TABLES)
+    for patterns, keys in _TABLES:
+        if _matches(name, patterns):
+            with suppress(ValueError, RecursionError):
+                yield from _values(tomllib.loads(text) if name.endswith(".toml") else json.loads(text), keys)
 
 
-def _values(document: object, keys: tuple[str, ...]) -> Iterator[str]:
+def _values(document: object, keys: Iterable[str]) -> Iterator[str]:
     for key in keys:
         *parents, last = key.split(".")
         yield str(table(document, *parents).get(last, ""))

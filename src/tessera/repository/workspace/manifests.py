@@ -23,6 +23,8 @@ from tessera.core.text.text_decoding import strip_bom
 from tessera.repository import config, untrusted_files
 from tessera.repository.git.command import Git
 from tessera.repository.git.worktree import Worktree, fingerprint
+from tessera.repository.languages.javascript.install_scripts import REPEATED_SCRIPTS, can_repeat_install
+from tessera.repository.languages.toolchain import NOT_PROJECTS
 
 _NAMES: Final = re.compile(
     r"""(^|/)(
@@ -37,27 +39,10 @@ _NAMES: Final = re.compile(
     )$""",
     re.VERBOSE,
 )
-# Matches a path through a directory of fixtures, examples, templates or other people's code.
-NOT_PROJECTS: Final = re.compile(
-    r"(^|/)(\.[^/]*|_*(docs?|tests?|specs?|e2e|bench(es|marks?)?|demos?|playgrounds?|test.?data|mocks)_*"
-    r"|([^/]*[-_])?(examples?|samples?|fixtures?|templates?)_*|(example|fixture|template)-[^/]*|[^/]*\{\{[^/]*"
-    r"|_?vendor(ed)?|(third|3rd).?party|extern(al)?|deps|node_modules|bower_components|site-packages)(/|$)"
-)
 _SECTION: Final = re.compile(
     r"depend|^requires?\b|^(imports|overrides|patch|resolutions|sources|workspaces)$", re.I
 )
 _LOCK: Final = re.compile(r"lock[^/]*$|shrinkwrap")
-# What JavaScript's package managers run for the project itself. `setup` can repeat only the first kind.
-REPEATED_SCRIPTS: Final = ("preinstall", "postinstall", "prepare")
-_OTHER_SCRIPTS: Final = ("install", "prepublish", "preprepare", "postprepare", "pnpm:devPreinstall")
-# These can run twice, and leave nothing of the project among the dependencies. Any other command might.
-_REPEATABLE: Final = re.compile(
-    r"""(npx\ (-y\ )?)?(
-        husky(\ [\w./\ ]+)? | lefthook\ install | simple-git-hooks | only-allow\ \w+ | is-ci | true | exit\ 0
-        | tsc(\ [\w./\ -]+)? | (p?npm|yarn|bun)(\ run)?\ (build|compile) | preconstruct\ (dev|build)
-    )""",
-    re.VERBOSE,
-)
 _COPIED_PACKAGE: Final = re.compile(rb'(?<![\w-])file:\S|"injected"')
 _LOCK_FILES: Final = ("pnpm-lock.yaml", "yarn.lock", "bun.lock")
 _MANIFEST_BYTES_MAX: Final = 100_000_000
@@ -122,13 +107,6 @@ def install_key(worktree: Worktree, settings: config.Workspace, sandbox: config.
     files = [(os.fsencode(name), fingerprint(worktree.path, name)) for name in inputs]
     used = (settings.install, settings.setup, settings.env, settings.caches, sandbox, list(_runtimes()))
     return hashlib.sha256(msgspec.msgpack.encode((used, files))).hexdigest()[:32]
-
-
-def can_repeat_install(scripts: Mapping[str, object]) -> bool:
-    """Return True if `setup` can do all that the install scripts among a package's `scripts` do."""
-    texts = (str(scripts[name]) for name in REPEATED_SCRIPTS if name in scripts)
-    commands = (command.strip() for text in texts for command in re.split(r"&&|\|\|", text))
-    return scripts.keys().isdisjoint(_OTHER_SCRIPTS) and all(map(_REPEATABLE.fullmatch, commands))
 
 
 def _installs_project(manifests: Mapping[str, bytes], setup: str) -> bool:

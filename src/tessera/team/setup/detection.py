@@ -9,11 +9,9 @@ from __future__ import annotations
 import os
 import posixpath
 import re
-import shlex
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import pairwise
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -22,10 +20,13 @@ from tessera.core.text.safe_text import shortened
 from tessera.repository.config import Landing, Part
 from tessera.repository.git import submodules
 from tessera.repository.git.checkout import Checkout
-from tessera.repository.workspace.manifests import NOT_PROJECTS
-from tessera.team.setup import build_tools, ci, javascript, python
-from tessera.team.setup.python import PIP
-from tessera.team.setup.toolchain import Directory, Toolchain, matches
+from tessera.repository.languages import ci
+from tessera.repository.languages.jobs import Job
+from tessera.repository.languages.language import Language
+from tessera.repository.languages.registry import BY_NAME, LANGUAGES
+from tessera.repository.languages.toolchain import NOT_PROJECTS, Directory, SetupCommands, Toolchain, matches
+from tessera.repository.sandbox import toolchains as sandbox_paths
+from tessera.team.setup import makefiles
 
 GAP_CHARS_MAX: Final = 100
 _SUBMODULES: Final = Toolchain(
@@ -48,18 +49,11 @@ _PATH: Final = re.compile(
 )
 _QUOTED_PATH: Final = re.compile(r"""["'](?:file:|link:|portal:)?(\.\./[^"'\n]* [^"'\n]*)["']""")
 _ARCHIVES: Final = (".whl", ".tgz", ".tar.gz")
-_DETECTORS: Final = (python.detect, javascript.detect, build_tools.cargo, build_tools.go)
-# A manifest, or Python tests, which need none. The group is the project's directory.
+_STANDALONE: Final = [language for language in LANGUAGES if not language.is_auxiliary]
+# The first group is the directory of what may be a project.
 _PROJECT_FILE: Final = re.compile(
-    r"(.+?)/(package\.json|pyproject\.toml|setup\.py|requirements([-_/][\w-]+)?\.txt|Cargo\.toml"
-    r"|go\.(mod|work)|tests/test_[^/]*\.py)"
+    rf"(.+?)/({'|'.join(f'(?=[^/]*$)({each.manifests})|{each.other_signs}' for each in _STANDALONE)})"
 )
-_PROGRAMS: Final = {
-    "Python": r"\b(python3?|py\.?test|pip3?|uv|poetry|venv|[tn]ox)\b",
-    "JavaScript": r"\b(node(_modules)?|p?npm|npx|yarn|bunx?|jest|vitest|mocha|husky|lint-staged)\b",
-    "Rust": r"\b(cargo|wasm-pack|napi)\b",
-    "Go": r"\bgo (build|run|generate|test|vet)\b",
-}
 
 
 class Detected(Struct, frozen=True):
@@ -75,7 +69,7 @@ class Detected(Struct, frozen=True):
     read: tuple[str, ...]  # what the sandbox must expose
     remote: str | None
     signs: bool
-    jobs: tuple[ci.Job, ...]
+    jobs: tuple[Job, ...]
 
     @property
     def tests(self) -> str | None:
@@ -109,7 +103,7 @@ def detect(checkout: Checkout) -> Detected:
     if sum("VIRTUAL_ENV" in toolchain.env for toolchain in toolchains) > 1:
         del env["VIRTUAL_ENV"]  # tools find each project's own `.venv`
     # Dependencies may be in a submodule, which is not there before the setup.
-    split = _split_setup if _SUBMODULES not in toolchains else lambda each: _SetupCommands([], each.setup)
+    split = _split_setup if _SUBMODULES not in toolchains else lambda each: SetupCommands([], each.setup)
     commands = [(toolchain.directory, split(toolchain)) for toolchain in toolchains]
     checks = _by_directory((toolchain.directory, _check(toolchain, toolchains)) for toolchain in toolchains)
     manifests = (posixpath.normpath(f"{tool.directory}/{tool.manifest}") for tool in toolchains)
@@ -123,7 +117,7 @@ def detect(checkout: Checkout) -> Detected:
         uncommitted=tuple(name for name in manifests if name not in root.committed),
         read=(
             *_outside_dependencies(root),
-            *dict.fromkeys(path for tool in toolchains for path in tool.read),
+            *dict.fromkeys(path for tool in toolchains for path in _hidden_by_sandbox(tool.interpreter)),
         ),
         remote=_remote(checkout),
         signs=git.is_enabled("commit.gpgSign"),
@@ -177,31 +171,19 @@ def _remote(checkout: Checkout) -> str | None:
     return next((name for name in (*preferred, "origin", *remotes) if name in remotes), None)
 
 
-class _SetupCommands(NamedTuple):
-    """A toolchain's part of `install` and of `setup`."""
-
-    install: Sequence[str]
-    setup: Sequence[str]
-
-
-def _split_setup(toolchain: Toolchain) -> _SetupCommands:
+def _split_setup(toolchain: Toolchain) -> SetupCommands:
     """Split a toolchain's setup. Everything stays in `setup` unless the package manager allows a split."""
-    commands = toolchain.setup
-    if toolchain.scripts is not None:
-        return _SetupCommands(commands[:1], [*toolchain.scripts, *commands[1:]])
-    if toolchain.name == "pip":  # it cannot leave out the project, but always installs that again
-        words = shlex.split(" ".join(commands))
-        paths = [re.sub(r"\[.*", "", path) for option, path in pairwise(words) if option == "-e"]
-        editable = " ".join(f"-e {shlex.quote(path)}" for path in dict.fromkeys(paths))
-        return _SetupCommands(commands, [f"{PIP} --no-deps {editable}"] if editable else [])
-    if toolchain.name == "uv" and commands:
-        sync, *additions = commands
-        install = [f"{sync} --no-install-workspace", *additions]
-        return _SetupCommands(install, [f"{sync} --inexact" if additions else sync])
-    if toolchain.name == "Poetry":
-        whole = next(command for command in commands if "poetry install" in command)
-        return _SetupCommands([f"{each} --no-root" if each == whole else each for each in commands], [whole])
-    return _SetupCommands([], commands)
+    language = BY_NAME.get(toolchain.language)
+    return language.split_setup(toolchain) if language else SetupCommands([], toolchain.setup)
+
+
+def _hidden_by_sandbox(program: str) -> list[str]:
+    """Return the paths that `program` needs, and that a sandbox does not expose by default."""
+    if not os.path.isabs(program):
+        return []
+    visible = sandbox_paths.find({}, Path.home())
+    needed = sandbox_paths.of_program(Path(program), Path.home())[-1:]
+    return [str(path) for path in needed if not any(map(path.is_relative_to, visible))]
 
 
 def _outside_dependencies(root: Directory) -> list[str]:
@@ -258,10 +240,10 @@ def _with_workspace(path: Path, root: Directory) -> Path:
 def _find_projects(root: Directory, hooks: str) -> list[Toolchain]:
     """Return the toolchains of all projects, parents first. `hooks` is the text of the commit hooks."""
     nested = _nested(root)
-    at_root = _at_root(root.without(_python_tests(nested)), nested)
+    at_root = _at_root(root, nested)
     paths = dict.fromkeys(tool.directory for tool in nested)
     below = [tool for path in paths for tool in _completed(root, path, nested)]
-    toolchains = [python.ignoring(tool, _python_tests(nested)) for tool in (*at_root, *below)]
+    toolchains = [*at_root, *below]
     if not any(tool.is_tested for tool in toolchains):
         return at_root or below
     uses = "\n".join([hooks, *(tool.script for tool in toolchains if tool.is_tested)])
@@ -290,14 +272,27 @@ def _nested(root: Directory) -> list[Toolchain]:
 def _completed(root: Directory, path: str, nested: Sequence[Toolchain]) -> list[Toolchain]:
     """Return the toolchains of a directory below the root, with the commands of its CI and its Makefile."""
     inner = [tool for tool in nested if tool.directory.startswith(f"{path}/")]
-    directory = root.subdirectory(path).without(_python_tests(inner))
+    directory = root.subdirectory(path)
     jobs = ci.jobs_in(root, directory)
-    toolchains = [ci.complete_toolchain(tool, directory, jobs) for tool in nested if tool.directory == path]
-    if _python_tests(inner) and not python.test_files(directory):
-        toolchains = [replace(tool, check=()) if tool.language == "Python" else tool for tool in toolchains]
-    make = build_tools.make(directory, "test")
+    toolchains = [_followed(tool, directory, jobs, inner) for tool in nested if tool.directory == path]
+    make = makefiles.detect(directory, "test")
     make_runs_tests = make and all(tool.setup for tool in toolchains) and not _only_delegates(make, inner)
     return _run_by(replace(make, directory=path), toolchains) if make and make_runs_tests else toolchains
+
+
+def _followed(
+    toolchain: Toolchain, directory: Directory, jobs: Sequence[Job], inner: Sequence[Toolchain]
+) -> Toolchain:
+    """Return a toolchain with CI's commands, and without the tests of the `inner` projects."""
+    language = BY_NAME[toolchain.language]
+    own = _without_tested(directory, language, inner)
+    return language.without_inner(language.follow_ci(toolchain, own, jobs), own)
+
+
+def _without_tested(directory: Directory, language: Language, inner: Sequence[Toolchain]) -> Directory:
+    return directory.without(
+        tool.directory for tool in inner if tool.language == language.name and tool.is_tested
+    )
 
 
 def _beside(toolchain: Toolchain, parents: Sequence[Toolchain]) -> Toolchain | None:
@@ -308,21 +303,21 @@ def _beside(toolchain: Toolchain, parents: Sequence[Toolchain]) -> Toolchain | N
         path = posixpath.relpath(toolchain.directory, parent.directory)
         if matches(path, parent.covers):
             return None
-        if path in parent.members:
-            return python.in_workspace(toolchain, parent)
-        if toolchain.language == "Python" and not toolchain.setup and parent.setup:
-            return None
+        remaining = BY_NAME[toolchain.language].below(toolchain, parent)
+        if remaining is not toolchain:
+            return remaining
     return toolchain
 
 
 def _at_root(root: Directory, nested: Sequence[Toolchain]) -> list[Toolchain]:
     """Return the root's toolchains in the order in which their commands run."""
     jobs = tuple(ci.read_jobs(root))
-    toolchains = [ci.complete_toolchain(toolchain, root, jobs) for toolchain in _toolchains_in(root)]
-    native = build_tools.cmake(root, jobs) or build_tools.meson(root, jobs)
+    found = [_followed(tool, root, jobs, nested) for tool in _toolchains_in(root, LANGUAGES, nested)]
+    toolchains = [tool for tool in found if not BY_NAME[tool.language].is_auxiliary]
+    native = next((replace(tool, language="") for tool in found if tool not in toolchains), None)
     has_check = any(toolchain.check for toolchain in toolchains)
     is_tested = has_check or any(toolchain.is_tested for toolchain in nested)
-    make = build_tools.make(root, "test") or (None if is_tested else build_tools.make(root, "check"))
+    make = makefiles.detect(root, "test") or (None if is_tested else makefiles.detect(root, "check"))
     if native and not has_check and not (make and native.gaps):
         return [
             *toolchains,
@@ -339,17 +334,24 @@ def _at_root(root: Directory, nested: Sequence[Toolchain]) -> list[Toolchain]:
     return toolchains
 
 
-def _toolchains_in(directory: Directory) -> list[Toolchain]:
-    detected = (detector(directory) for detector in _DETECTORS)
-    return [replace(toolchain, directory=directory.name) for toolchain in detected if toolchain]
+def _toolchains_in(
+    directory: Directory, languages: Sequence[Language] = _STANDALONE, inner: Sequence[Toolchain] = ()
+) -> list[Toolchain]:
+    toolchains = []
+    for language in languages:
+        if toolchain := language.detect(_without_tested(directory, language, inner)):
+            toolchains.append(replace(toolchain, directory=directory.name, language=language.name))
+    return toolchains
+
+
+def _is_used_by(toolchain: Toolchain, commands: str) -> bool:
+    return bool(re.search(rf"\b({BY_NAME[toolchain.language].programs})\b", commands))
 
 
 def _run_by(make: Toolchain, toolchains: Sequence[Toolchain]) -> list[Toolchain]:
     """Let Make run a directory's tests, except in a language that its recipe leaves out."""
     tested = [tool for tool in toolchains if tool.is_tested]
-    needed = (
-        [tool for tool in tested if re.search(_PROGRAMS[tool.language], make.script)] or tested or toolchains
-    )
+    needed = [tool for tool in tested if _is_used_by(tool, make.script)] or tested or toolchains
     others = [tool for tool in tested if tool not in needed]
     tools = (
         tool if tool in others else replace(tool, check=(), is_needed=tool in needed) for tool in toolchains
@@ -368,16 +370,16 @@ def _is_needed(toolchain: Toolchain, toolchains: Sequence[Toolchain], uses: str)
     """Return True if tests or hooks seem to use a project that has no tests. `uses` has their commands."""
     if toolchain.is_needed:
         return True
-    is_javascript = toolchain.language == "JavaScript"  # Node searches parents, and links have own packages
+    uses_parents = BY_NAME[toolchain.language].uses_parents  # and linked packages have their own dependencies
     tested = [
         other.directory for other in toolchains if other.is_tested and other.language == toolchain.language
     ]
-    if (is_javascript or toolchain.members) and any(map(toolchain.contains, tested)):
+    if (uses_parents or toolchain.members) and any(map(toolchain.contains, tested)):
         return True
-    if is_javascript and toolchain.directory in _linked(toolchains):
+    if uses_parents and toolchain.directory in _linked(toolchains):
         return True
     is_named = toolchain.directory == "." or _mentions(uses, toolchain.directory)
-    return is_named and bool(re.search(_PROGRAMS[toolchain.language], uses))
+    return is_named and _is_used_by(toolchain, uses)
 
 
 def _linked(toolchains: Sequence[Toolchain]) -> Iterator[str]:
@@ -394,8 +396,3 @@ def _linked(toolchains: Sequence[Toolchain]) -> Iterator[str]:
 
 def _mentions(text: str, path: str) -> bool:
     return bool(re.search(rf"(?<![\w-]){re.escape(path)}(?![\w-])", text))
-
-
-def _python_tests(toolchains: Sequence[Toolchain]) -> list[str]:
-    """Return the directories of the Python projects that have tests."""
-    return [tool.directory for tool in toolchains if tool.language == "Python" and tool.is_tested]

@@ -28,11 +28,11 @@ from tessera.repository.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD, Forge
 from tessera.repository.forges import tokens
 from tessera.repository.forges.address import GITHUB
 from tessera.repository.git.checkout import Checkout
+from tessera.repository.languages.toolchain import Toolchain
 from tessera.repository.sandbox import package_settings
 from tessera.repository.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tessera.team.setup.detection import Detected, detect
 from tessera.team.setup.mcp_config import installed_programs
-from tessera.team.setup.toolchain import Toolchain
 
 _WIDTH: Final = 100
 _COMMENT_COLUMN: Final = 28

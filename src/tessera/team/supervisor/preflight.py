@@ -23,7 +23,6 @@ from tessera.library import Tessera
 from tessera.repository.blockers import Blocked
 from tessera.repository.checks import results
 from tessera.repository.checks.checker import Checker
-from tessera.repository.checks.results import Status
 from tessera.repository.config import FILE
 from tessera.repository.git.checkout import HEADS, TAKE_OVER_PREFIX
 from tessera.repository.git.command import GitError
@@ -32,6 +31,7 @@ from tessera.repository.git.state_directory import visible_part
 from tessera.repository.git.worktree import SIGNING_SECONDS
 from tessera.repository.message_levels import Detail, step
 from tessera.repository.processes import known_secrets
+from tessera.repository.runners.outcomes import Status
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.started.records import AGREEMENT, Verification

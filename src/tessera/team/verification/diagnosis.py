@@ -24,12 +24,13 @@ from tessera.core.system.child_process import ChildProcess
 from tessera.core.text.safe_text import one_line
 from tessera.repository import untrusted_files
 from tessera.repository.checks.observation import Observation
-from tessera.repository.checks.results import CheckResult, PartResult, Status, listed
+from tessera.repository.checks.results import CheckResult, PartResult, listed
 from tessera.repository.config import FILE, Part, TeamConfig
 from tessera.repository.git.checkout import CONTROL_DIRECTORY
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.processes import environment, strays
+from tessera.repository.runners.outcomes import Status
 from tessera.repository.workspace import included_files
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.started.records import Verification

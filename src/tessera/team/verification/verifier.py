@@ -18,10 +18,11 @@ from tessera.core.text.safe_text import last_lines
 from tessera.repository import transcript
 from tessera.repository.blockers import Blocked
 from tessera.repository.checks.checker import Checker
-from tessera.repository.checks.results import CheckFailure, CheckResult, PartResult, Status, listed
+from tessera.repository.checks.results import CheckFailure, CheckResult, PartResult, listed
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import TaskBranch
 from tessera.repository.processes.launcher import CommandResult, never
+from tessera.repository.runners.outcomes import Status
 from tessera.repository.sandbox.blocked_hosts import HostsNeeded
 from tessera.repository.workspace.installations import Pool
 from tessera.repository.workspace.workspaces import Workspaces

@@ -1,4 +1,4 @@
-"""Parse the files in which test runners report their results: JUnit XML, and the files of `observers/`.
+"""Parse the files in which test runners report their results: JUnit XML, and the recordings of observers.
 
 A file that is read only in part could hide a failed test, so every problem raises `UnreadableReport`.
 """
@@ -18,7 +18,7 @@ from defusedxml import DefusedXmlException, ElementTree
 from msgspec.structs import replace
 
 from tessera.repository import untrusted_files
-from tessera.repository.checks.results import Status, Test
+from tessera.repository.runners.outcomes import Status, Test
 
 REPORT_BYTES_MAX: Final = 100_000_000
 NESTED_ELEMENTS_MAX: Final = 500

@@ -10,19 +10,23 @@ import os
 import posixpath
 import re
 import shlex
-import shutil
-import subprocess
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
-from pathlib import Path
+from collections.abc import Mapping
+from itertools import pairwise
 from typing import Final
 
 from msgspec.structs import replace
 
 from tessera.agent_programs.record import table
-from tessera.repository.sandbox import toolchains
-from tessera.repository.workspace.manifests import NOT_PROJECTS
-from tessera.team.setup.toolchain import Directory, Toolchain, matches, strings
+from tessera.repository.languages.python import interpreters
+from tessera.repository.languages.python.interpreters import DEFAULT_INTERPRETER
+from tessera.repository.languages.toolchain import (
+    NOT_PROJECTS,
+    Directory,
+    SetupCommands,
+    Toolchain,
+    matches,
+    strings,
+)
 
 _PYPROJECT: Final = "pyproject.toml"
 PYTHON: Final = ".venv/bin/python"
@@ -39,16 +43,12 @@ _DEV_SET: Final = re.compile(r"dev|develop|development")
 _REQUIREMENTS: Final = re.compile(r"requirements[-_/]([\w-]+)\.txt|([\w-]+)[-_/]requirements\.txt")
 # An extra of `setup.py` ("test": […]) or of `setup.cfg` (test = …), with its requirements.
 _SETUPTOOLS_EXTRA: Final = re.compile(r"""["'](\w+)["']\s*:\s*(\[[^]]*)|^(\w+) *=(.*(?:\n[ \t]+.*)*)""", re.M)
-DEFAULT_INTERPRETER: Final = "python3"
-VERSION_SECONDS_MAX: Final = 10
-MINOR_VERSIONS_TRIED: Final = 10  # above a project's minimum
-_INSTALLATIONS: Final = (".pyenv/versions/{}.*/bin", ".local/share/uv/python/cpython-{}.*/bin")
 
 
 def detect(directory: Directory) -> Toolchain | None:
     """Return the directory's Python toolchain, or None if it is not a Python project."""
     runner = _test_runner(directory)
-    python = _choose_interpreter(directory)
+    python = interpreters.choose(directory)
     found = _uv(directory, python) or _poetry(directory, python) or _pip(directory, python)
     if found is None:
         return _without_manifest(directory, runner)
@@ -66,26 +66,49 @@ def detect(directory: Directory) -> Toolchain | None:
         env={"VIRTUAL_ENV": venv, **toolchain.env},  # replaces an environment that the user has activated
         downloads={f"{toolchain.name.upper()}_CACHE_DIR": toolchain.name.lower()},
         registry_files=_REGISTRY_FILES[toolchain.name],
-        language="Python",
         covers=tuple(pattern for path in _test_paths(directory) for pattern in _around(path)),
         activation=". .venv/bin/activate",
-        read=_paths_hidden_by_sandbox(python),
+        interpreter=python,
     )
 
 
-def in_workspace(member: Toolchain, workspace: Toolchain) -> Toolchain:
-    """Return the toolchain of a uv workspace's member, whose tests use the workspace's environment."""
-    python = posixpath.relpath(f"{workspace.directory}/{PYTHON}", member.directory)
-    check = tuple(re.sub(r"^\S+", python, command) for command in member.check)
-    return Toolchain("uv", "uv", _PYPROJECT, check=check, directory=member.directory, language="Python")
+def below(toolchain: Toolchain, parent: Toolchain) -> Toolchain | None:
+    """Return what a project needs besides the one above it. A uv workspace's member uses its environment."""
+    if posixpath.relpath(toolchain.directory, parent.directory) not in parent.members:
+        is_part_of_parent = parent.setup and not toolchain.setup
+        return None if is_part_of_parent else toolchain
+    python = posixpath.relpath(f"{parent.directory}/{PYTHON}", toolchain.directory)
+    check = tuple(re.sub(r"^\S+", python, command) for command in toolchain.check)
+    return Toolchain(
+        "uv", "uv", _PYPROJECT, check=check, directory=toolchain.directory, language=parent.language
+    )
 
 
-def ignoring(toolchain: Toolchain, projects: Sequence[str]) -> Toolchain:
-    """Keep pytest from collecting the tests of the `projects` inside this one, which run separately."""
-    inner = [posixpath.relpath(path, toolchain.directory) for path in projects if toolchain.contains(path)]
-    options = "".join(f" {shlex.quote(f'--ignore={path}')}" for path in inner)
+def without_inner(toolchain: Toolchain, directory: Directory) -> Toolchain:
+    """Keep pytest from collecting the tests of the projects inside this one, which run separately."""
+    if directory.apart and directory.name != "." and not test_files(directory):
+        return replace(toolchain, check=())
+    options = "".join(f" {shlex.quote(f'--ignore={path}')}" for path in directory.apart)
     check = (command + options if " -m pytest" in command else command for command in toolchain.check)
     return replace(toolchain, check=tuple(check))
+
+
+def split_setup(toolchain: Toolchain) -> SetupCommands:
+    """Separate the installation of the dependencies from that of the project."""
+    commands = toolchain.setup
+    if toolchain.name == "pip":  # it cannot leave out the project, but always installs that again
+        words = shlex.split(" ".join(commands))
+        paths = [re.sub(r"\[.*", "", path) for option, path in pairwise(words) if option == "-e"]
+        editable = " ".join(f"-e {shlex.quote(path)}" for path in dict.fromkeys(paths))
+        return SetupCommands(commands, [f"{PIP} --no-deps {editable}"] if editable else [])
+    if toolchain.name == "uv" and commands:
+        sync, *additions = commands
+        install = [f"{sync} --no-install-workspace", *additions]
+        return SetupCommands(install, [f"{sync} --inexact" if additions else sync])
+    if toolchain.name == "Poetry":
+        whole = next(command for command in commands if "poetry install" in command)
+        return SetupCommands([f"{each} --no-root" if each == whole else each for each in commands], [whole])
+    return SetupCommands([], commands)
 
 
 def _test_paths(directory: Directory) -> list[str]:
@@ -194,9 +217,7 @@ def _without_manifest(directory: Directory, runner: str | None) -> Toolchain | N
     if not runner or not tests:
         return None
     commands = _test_commands(runner, "python3")
-    return Toolchain(
-        "Python", "python3", tests[0], check=(f"python3 {runner}",), test_commands=commands, language="Python"
-    )
+    return Toolchain("Python", "python3", tests[0], check=(f"python3 {runner}",), test_commands=commands)
 
 
 def _own_tests(directory: Directory) -> list[str]:
@@ -275,77 +296,3 @@ def _requirements_files(directory: Directory) -> list[str]:
     selected = _for_tests({purpose: directory.text(name) for purpose, name in files.items()})
     main = directory.first("requirements.txt", "requirements/base.txt")
     return list(dict.fromkeys([*([main] if main else []), *(files[purpose] for purpose in selected)]))
-
-
-def _choose_interpreter(directory: Directory) -> str:
-    """Return the name or path of the Python version that the user works with, or else `python3`."""
-    settings = _users_pyvenv_cfg(directory)
-    used = re.search(r"(?m)^version(?:_info)? *= *(3\.\d+)", settings)
-    pinned = re.search(r"(?m)^(3\.\d+)", directory.text(".python-version"))
-    pyproject = directory.toml("pyproject.toml")
-    required = table(pyproject, "project").get("requires-python")
-    required = required or table(pyproject, "tool", "poetry", "dependencies").get("python")
-    lowest = re.search(r"(?:[>~=]=|\^) *3\.(\d+)", str(required))
-    versions = [match[1] for match in (used, pinned) if match]
-    if lowest and not versions and not _is_at_least(int(lowest[1]), directory):
-        versions = [f"3.{int(lowest[1]) + step}" for step in range(MINOR_VERSIONS_TRIED)]
-    homes = re.findall(r"(?m)^home *= *(.*\S)", settings)
-    matching = (
-        program
-        for version in versions
-        for program in _interpreter_candidates(version, homes)
-        if _version(_located(program), directory.path) == version
-    )
-    return next(matching, DEFAULT_INTERPRETER)
-
-
-def _paths_hidden_by_sandbox(program: str) -> tuple[str, ...]:
-    """Return the paths that `program` needs, and that a sandbox does not expose by default."""
-    visible = toolchains.find({}, Path.home())
-    needed = toolchains.of_program(Path(program), Path.home())[-1:] if os.path.isabs(program) else []
-    return tuple(str(path) for path in needed if not any(map(path.is_relative_to, visible)))
-
-
-def _users_pyvenv_cfg(directory: Directory) -> str:
-    """Return the `pyvenv.cfg` of the user's environment for a project, or "" if there is none."""
-    active = os.environ.get("VIRTUAL_ENV", "")
-    is_inside = Path(active).parent == directory.path
-    names = [active if is_inside else "", ".venv", "venv", "env", active]
-    files = (os.path.relpath(directory.path / name / "pyvenv.cfg", directory.path) for name in names if name)
-    # Someone else may have written a committed one, and the program that it names is run.
-    return next(filter(None, (directory.text(file) for file in files if file not in directory.committed)), "")
-
-
-def _is_at_least(minor: int, directory: Directory) -> bool:
-    return int(_version(_located(DEFAULT_INTERPRETER), directory.path).partition(".")[2] or 0) >= minor
-
-
-def _interpreter_candidates(version: str, homes: list[str]) -> Iterator[str]:
-    """Yield names first, because a path works only on this machine."""
-    yield from (DEFAULT_INTERPRETER, f"python{version}")
-    installed = (path for pattern in _INSTALLATIONS for path in Path.home().glob(pattern.format(version)))
-    for home in (*homes, *sorted(map(str, installed))):
-        yield from (os.path.realpath(Path(home, name)) for name in (f"python{version}", DEFAULT_INTERPRETER))
-
-
-def _located(program: str) -> str | None:
-    """Find a program outside virtual environments, which a worktree does not use."""
-    entries = [
-        entry for entry in os.get_exec_path() if not Path(entry).parent.joinpath("pyvenv.cfg").exists()
-    ]
-    return shutil.which(program, path=os.pathsep.join(entries))
-
-
-def _version(program: str | None, cwd: Path) -> str:
-    """Return a Python's version, such as "3.12", or "" if it does not run. A shim depends on `cwd`."""
-    if program:
-        with suppress(OSError, subprocess.SubprocessError):
-            output = subprocess.check_output(  # noqa: S603 - an installed Python
-                [program, "--version"],
-                cwd=cwd,
-                stderr=subprocess.DEVNULL,
-                text=True,
-                timeout=VERSION_SECONDS_MAX,
-            )
-            return "".join(re.findall(r"^Python (3\.\d+)", output))
-    return ""

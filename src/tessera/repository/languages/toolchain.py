@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import json
 import posixpath
+import re
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from msgspec import Struct
 
@@ -20,6 +21,12 @@ from tessera.core.documents.toml_documents import parse_toml
 from tessera.core.text.text_decoding import decoded_with_replacements
 
 MAKEFILES: Final = ("GNUmakefile", "makefile", "Makefile")
+# Matches a path through a directory of fixtures, examples, templates or other people's code.
+NOT_PROJECTS: Final = re.compile(
+    r"(^|/)(\.[^/]*|_*(docs?|tests?|specs?|e2e|bench(es|marks?)?|demos?|playgrounds?|test.?data|mocks)_*"
+    r"|([^/]*[-_])?(examples?|samples?|fixtures?|templates?)_*|(example|fixture|template)-[^/]*|[^/]*\{\{[^/]*"
+    r"|_?vendor(ed)?|(third|3rd).?party|extern(al)?|deps|node_modules|bower_components|site-packages)(/|$)"
+)
 
 
 class Toolchain(Struct, frozen=True):
@@ -38,7 +45,7 @@ class Toolchain(Struct, frozen=True):
     workflow: str | None = None  # the CI file that was used as evidence for the commands
     gaps: tuple[str, ...] = ()  # what the setup and the check do not verify
     directory: str = "."  # where the commands run, relative to the repository's root
-    language: str = ""  # empty for a build tool
+    language: str = ""  # set by detection; empty for a tool that serves any language
     has_tests: bool = True  # False if the check would only compile
     is_needed: bool = False  # another toolchain's check runs it
     script: str = ""  # the text of the scripts or recipes that the check runs
@@ -47,7 +54,7 @@ class Toolchain(Struct, frozen=True):
     links: tuple[str, ...] = ()  # the paths of local dependencies
     activation: str | None = None  # puts its programs first on PATH, if its check relies on that
     scripts: tuple[str, ...] | None = None  # rerun what JavaScript's install command runs; None if impossible
-    read: tuple[str, ...] = ()  # what the sandbox must expose for it
+    interpreter: str = ""  # its name, or a path that the sandbox must expose
 
     @property
     def is_tested(self) -> bool:
@@ -59,6 +66,13 @@ class Toolchain(Struct, frozen=True):
         return path != self.directory and (self.directory == "." or path.startswith(f"{self.directory}/"))
 
 
+class SetupCommands(NamedTuple):
+    """A toolchain's part of `install`, whose result agents reuse, and of `setup`."""
+
+    install: Sequence[str]
+    setup: Sequence[str]
+
+
 @dataclass(frozen=True)
 class Directory:
     """A directory of the user's checkout and the files in it. File names are relative to `path`."""
@@ -68,6 +82,7 @@ class Directory:
     files: Collection[str]  # all files that git does not ignore, including those in subdirectories
     committed: Collection[str]  # the files that a new worktree has
     apart: tuple[str, ...] = ()  # the directories inside it that are tested separately
+    read_bytes: Callable[[Path], bytes] = Path.read_bytes
 
     @property
     def in_worktree(self) -> str:
@@ -95,7 +110,9 @@ class Directory:
             return {file.removeprefix(f"{name}/") for file in files if file.startswith(f"{name}/")}
 
         path = posixpath.normpath(f"{self.name}/{name}")
-        return Directory(self.path / name, path, below(self.files), below(self.committed))
+        return Directory(
+            self.path / name, path, below(self.files), below(self.committed), (), self.read_bytes
+        )
 
     def first(self, *names: str) -> str | None:
         """Return the first file in `names` that exists and is not git-ignored, or None."""
@@ -104,7 +121,7 @@ class Directory:
     def text(self, name: str) -> str:
         """Return a file's text, or an empty string if it cannot be read."""
         try:
-            return decoded_with_replacements((self.path / name).read_bytes())
+            return decoded_with_replacements(self.read_bytes(self.path / name))
         except OSError:
             return ""
 

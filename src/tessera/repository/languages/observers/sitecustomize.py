@@ -81,7 +81,7 @@ class Results:
         return description, f"#{count}" if count > 1 else ""
 
     def note(self, event: str) -> None:
-        """Record one of the events that `checks/report_files.py` describes."""
+        """Record one of the events that `runners/report_files.py` describes."""
         self._append({"event": event})
 
     def _append(self, line: dict[str, Any]) -> None:
@@ -104,12 +104,13 @@ def printable(text: str) -> str:
 
 def hide() -> None:
     """Restore the variables that made this process, and would make its children, load an observer."""
-    preload = '--require "{}"'.format(os.path.join(HERE, "node.cjs"))
-    for name, added, separator in (
-        ("PATH", os.path.join(HERE, "bin"), os.pathsep),
-        ("PYTHONPATH", HERE, os.pathsep),
-        ("NODE_OPTIONS", preload, " "),
-    ):
+    if not any(HERE in value for value in os.environ.values()):
+        return  # a running test may have replaced `open`
+    import json
+
+    with open(os.path.join(HERE, "settings.json"), encoding="ascii") as file:
+        additions = json.load(file)["added"]
+    for name, added, separator in additions:
         if added in os.environ.get(name, ""):
             value = (os.environ.pop(name) + separator).replace(added + separator, "")[:-1]
             if value:

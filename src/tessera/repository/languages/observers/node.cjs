@@ -74,11 +74,7 @@ function afterExitListeners(callback) {
 function hide() {
   // The sandbox sets this. Node 22 then prints a warning in every process, which breaks tests of a program's output.
   if (process.versions.node.startsWith("22.")) delete process.env.NODE_USE_ENV_PROXY;
-  for (const [name, added, separator] of [
-    ["PATH", path.join(__dirname, "bin"), path.delimiter],
-    ["PYTHONPATH", __dirname, path.delimiter],
-    ["NODE_OPTIONS", `--require "${path.join(__dirname, "node.cjs")}"`, " "],
-  ]) {
+  for (const [name, added, separator] of require("./settings.json").added) {
     if (process.env[name] && process.env[name].includes(added)) {
       const value = (process.env[name] + separator).split(added + separator).join("").slice(0, -1);
       if (value) process.env[name] = value;

@@ -12,8 +12,8 @@ import shlex
 from typing import Any, Final, NamedTuple
 
 from tessera.agent_programs.record import table
-from tessera.repository.workspace.manifests import NOT_PROJECTS, REPEATED_SCRIPTS, can_repeat_install
-from tessera.team.setup.toolchain import Directory, Toolchain, matches
+from tessera.repository.languages.javascript.install_scripts import REPEATED_SCRIPTS, can_repeat_install
+from tessera.repository.languages.toolchain import NOT_PROJECTS, Directory, SetupCommands, Toolchain, matches
 
 _MANIFEST: Final = "package.json"
 _PNPM_WORKSPACE: Final = "pnpm-workspace.yaml"
@@ -114,7 +114,7 @@ def detect(directory: Directory) -> Toolchain | None:
     is_locked = any(name in directory.committed for name in manager.lock_files)
     run = f"{manager.program} run"
     test = f"{run} test" if manager is _BUN else f"{manager.program} test"  # `bun test` ignores the script
-    script = _script(package, "test") if _has_tests(package) else ""
+    script = script_text(package, "test") if _has_tests(package) else ""
     if script:
         check = [_once(manager, package, test)]
         rest = {path: each for path, each in members.items() if _is_left_out(directory, path, each, script)}
@@ -138,13 +138,19 @@ def detect(directory: Directory) -> Toolchain | None:
         downloads=_DOWNLOADS[manager],
         registry_files=_REGISTRY_FILES.get(manager, (".npmrc",)),
         gaps=("a stale Bun lock file",) if is_locked and manager is _BUN else (),
-        language="JavaScript",
         script=script,
         covers=tuple(members),
         links=tuple(re.findall(r'"(?:file:|link:|portal:)([^"]+)"', directory.text(_MANIFEST))),
         scripts=_install_scripts(directory, manager, package, members),
         activation=_ACTIVATION if _WATCH_OPTION.search(script) else None,
     )
+
+
+def split_setup(toolchain: Toolchain) -> SetupCommands:
+    """Separate the installation of the dependencies, if `setup` can repeat the project's own scripts."""
+    if toolchain.scripts is None:
+        return SetupCommands((), toolchain.setup)
+    return SetupCommands(toolchain.setup[:1], [*toolchain.scripts, *toolchain.setup[1:]])
 
 
 def _install_scripts(
@@ -201,7 +207,7 @@ def _members(directory: Directory, package: dict[str, Any]) -> dict[str, dict[st
     }
 
 
-def _script(package: dict[str, Any], name: str) -> str:
+def script_text(package: dict[str, Any], name: str) -> str:
     """Return the text of a script, and of the scripts that it may run."""
     scripts = {key: str(value) for key, value in table(package, "scripts").items()}
     names = [name, f"pre{name}"]
@@ -231,7 +237,7 @@ def _once(manager: _Manager, package: dict[str, Any], command: str) -> str:
     for pattern, option in _WATCHES_BY_DEFAULT.items():
         if re.match(pattern, plain.rpartition("&&")[2].strip()):  # an option reaches only the last command
             return f"{before}{command}{separator} {option}"
-    called = _script(package, "test").replace(script, plain)
+    called = script_text(package, "test").replace(script, plain)
     return before + (f"CI=true {command}" if _WATCHES_OUTSIDE_CI.search(called) else command)
 
 
@@ -239,7 +245,7 @@ def _is_left_out(directory: Directory, path: str, member: dict[str, Any], script
     """Return True if a workspace's member has tests that the root's test `script` does not seem to run."""
     if not _has_tests(member) or NOT_PROJECTS.search(path) or _ALL_MEMBERS.search(script):
         return False
-    runner = _SEARCHES_TREE.search(_script(member, "test"))
+    runner = _SEARCHES_TREE.search(script_text(member, "test"))
     if runner and re.search(rf"(?m)\b{runner[0]}( run)?( -\S+)*( &&|$)", script):
         return False
     return any(map(_TEST_FILE.search, directory.subdirectory(path).files))
