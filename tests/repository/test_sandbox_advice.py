@@ -118,6 +118,40 @@ def test_a_client_certificate_is_named_and_an_authority_is_readable(tmp_path, mo
     assert program_access._model_access(CLAUDE, environ, None).read == (tmp_path / "ca.pem",)
 
 
+@pytest.mark.external
+def test_each_authority_in_claude_codes_settings_is_readable_or_named(project, tmp_path, monkeypatch):
+    home = tmp_path / "someone"
+    monkeypatch.setenv("HOME", str(home))
+    monkeypatch.delenv("CLAUDE_CONFIG_DIR", raising=False)
+    public = trustme.CA().cert_pem.bytes().decode()
+    bundle = write(home / "bundle.pem", public)
+    (home / "hashed").mkdir()
+    (home / "hashed/1a2b3c4d.0").symlink_to(write(home / "linked.pem", public))
+    with_key = write(home / "with-key.pem", f"{public}-----BEGIN PRIVATE KEY-----")
+    of_project = write(home / "project.pem", public)
+    named = {"CURL_CA_BUNDLE": bundle, "SSL_CERT_DIR": home / "hashed", "NODE_EXTRA_CA_CERTS": with_key}
+    write(home / ".claude/settings.json", json.dumps({"env": named}, default=str))
+    project.commit(".claude/settings.json", json.dumps({"env": {"AWS_CA_BUNDLE": str(of_project)}}))
+
+    def warnings(lines):
+        settings = config.parse(f'[[agents]]\nprogram = "claude"\n[sandbox]\n{lines}'.encode(), tmp_path)
+        return missing_access.all_warnings(settings, Checkout(project.path), {"HOME": str(home)})
+
+    workspaces, worktree = prepared(project)
+    files = [bundle, home / "hashed/1a2b3c4d.0", with_key, of_project]
+    with program_access.program_access(workspaces, worktree, "claude") as granted:
+        found = workspaces.launcher(worktree, granted.access).run(
+            ["grep", "-ls", "CERTIFICATE", *map(str, files)], timeout=500
+        )
+    workspaces.release(worktree)
+
+    assert found.output.splitlines() == list(map(str, files[:2]))
+    (warning,) = warnings("")
+    lines = warning.partition("\n")[2]
+    assert tomllib.loads(lines) == {"read": ["~/with-key.pem", "~/project.pem"]}
+    assert warnings(lines) == []
+
+
 def test_the_printed_lines_make_the_users_mcp_servers_work(project, tmp_path, monkeypatch):
     def warnings(lines):
         agents = "".join(f'[[agents]]\nprogram = "{name}"\n' for name in ("claude", "codex", "opencode"))

@@ -26,7 +26,7 @@ from tessera.repository.permissions import hosts
 from tessera.repository.permissions.hosts import AllowList
 from tessera.repository.processes import environment, program_settings
 from tessera.repository.sandbox import allowed_hosts, package_settings, toolchains
-from tessera.team.agents.launching import logins
+from tessera.team.agents.launching import certificates, logins
 
 # The sandbox hides these if they contain a password.
 _PROXY_VARIABLES: Final = ("HTTPS_PROXY", "HTTP_PROXY", "https_proxy", "http_proxy")
@@ -39,6 +39,7 @@ _PROJECT_SETTINGS_FILES: Final = {
     "codex": (".codex/config.toml",),
     "opencode": ("opencode.json", "opencode.jsonc"),
 }
+_CLAUDE_PROJECT_FILES: Final = (".claude/settings.json", ".claude/settings.local.json")
 _SERVER_TABLES: Final = (("mcpServers",), ("mcp_servers",), ("mcp",), ("mcp", "servers"))  # in settings
 # These commands download an MCP server when they start it.
 _DOWNLOAD_HOSTS: Final = {
@@ -48,8 +49,12 @@ _DOWNLOAD_HOSTS: Final = {
 
 
 def all_warnings(team_config: TeamConfig, checkout: Checkout, environ: Mapping[str, str]) -> list[str]:
-    """Return the warnings about the agents' models and about their MCP servers."""
-    return [*model_warnings(team_config, environ), *mcp_server_warnings(team_config, checkout, environ)]
+    """Return the warnings about the agents' models, certificate authorities and MCP servers."""
+    return [
+        *model_warnings(team_config, environ),
+        *certificate_warnings(team_config, checkout, environ),
+        *mcp_server_warnings(team_config, checkout, environ),
+    ]
 
 
 def model_warnings(team_config: TeamConfig, environ: Mapping[str, str]) -> Iterator[str]:
@@ -85,6 +90,44 @@ def model_warnings(team_config: TeamConfig, environ: Mapping[str, str]) -> Itera
             "the sandbox hides credentials or certificates that the agents may need to reach their model. To"
             f" share them with the agents and their commands, set under [sandbox] in {FILE}:{settings}"
         )
+
+
+def certificate_warnings(
+    team_config: TeamConfig, checkout: Checkout, environ: Mapping[str, str]
+) -> Iterator[str]:
+    """Yield a warning if the sandbox hides certificate authorities that an agent program's settings name.
+
+    It hides a file that may hold a private key, and one that only the project's settings name, because agents
+    can change those.
+    """
+    sandbox = team_config.sandbox
+    if not sandbox.enabled:
+        return
+    visible_paths = [checkout.root / os.path.expanduser(path) for path in (*sandbox.read, *sandbox.write)]
+    visible_paths += toolchains.find({**environ, **team_config.workspace.env}, Path.home(), *homes())
+    hidden: dict[str, str] = {}  # the variable for each path
+    for program in (PROGRAMS[name] for name in sorted(_program_names(team_config)) if name in PROGRAMS):
+        variables = program_settings.variables(program, program_settings.read(program, environ), environ)
+        readable = [*visible_paths, *certificates.readable(variables)]
+        for name, path in _named_authorities(program, variables, checkout):
+            if not any(map(path.is_relative_to, readable)):
+                hidden[with_tilde(path)] = name
+    if hidden:
+        names = ", ".join(dict.fromkeys(hidden.values()))
+        yield (
+            f"the sandbox hides the certificates that an agent program's settings name in {names}. To share"
+            f" these files, with any private key in them, set under [sandbox] in {FILE}:"
+            + setting_line("read", sandbox.read, list(hidden))
+        )
+
+
+def _named_authorities(
+    program: AgentProgram, variables: Mapping[str, str], checkout: Checkout
+) -> Iterator[tuple[str, Path]]:
+    """Yield each variable that names certificates for a program or its commands, with the path."""
+    yield from certificates.named_in(variables)
+    for name in _CLAUDE_PROJECT_FILES if program is CLAUDE else ():
+        yield from certificates.named_in(table(program_settings.read_file(checkout.root / name), "env"))
 
 
 def mcp_server_warnings(

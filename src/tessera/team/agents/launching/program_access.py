@@ -35,11 +35,11 @@ from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import name_of
 from tessera.repository.permissions import hosts
 from tessera.repository.processes import environment, program_settings
-from tessera.repository.sandbox import package_settings, toolchains
+from tessera.repository.sandbox import toolchains
 from tessera.repository.sandbox.launcher import SandboxLauncher
 from tessera.repository.sandbox.policy import NO_ACCESS, Access
 from tessera.repository.workspace.workspaces import Workspaces
-from tessera.team.agents.launching import logins, users_files
+from tessera.team.agents.launching import certificates, logins, users_files
 
 RETENTION_SECONDS: Final = 30 * 24 * 3600  # after the program's last start
 _CONVERSATIONS: Final = "conversations"
@@ -135,11 +135,7 @@ def _model_access(program: AgentProgram, environ: Mapping[str, str], model: str 
     names = [name for provider in providers for name in provider.variables]
     urls = (environment.expand(url, variables) for provider in providers for url in provider.urls)
     return Access(
-        read=tuple(
-            package_settings.public_certificates(
-                variables.get(name, "") for name in package_settings.AUTHORITY_VARIABLES
-            )
-        ),
+        read=tuple(certificates.readable(variables)),
         env=(*program.option_variables, *program.path_variables, *names),
         hosts=tuple(dict.fromkeys(filter(None, map(hosts.entry_for_url, urls)))),
     )
