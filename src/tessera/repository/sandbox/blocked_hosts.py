@@ -36,6 +36,8 @@ _PORT_ERROR: Final = re.compile(r"(?i)refused|connect|sandbox|not (running|reach
 _TELEMETRY: Final = re.compile(
     r"telemetry|analytics|metrics|statsig|(sentry\.io|datadoghq\.com|segment\.io|scarf\.sh|posthog\.com):"
 )
+# How a test says that it skips itself without a connection.
+_NEEDS_CONNECTION: Final = re.compile(r"(?i)network|internet|o(ff|n)line|reachable|connecti|not running")
 
 
 class HostsNeeded(Blocked):
@@ -68,6 +70,16 @@ class BlockedHosts:
         return replace(
             self, askable=tuple(each for each in self.askable if each.rpartition(":")[0] not in names)
         )
+
+    def suspects(self, evidence: str, *, has_failed: bool) -> BlockedHosts:
+        """Return the destinations that may explain a failure, or else why tests have skipped themselves.
+
+        `evidence` is the output and the source of those tests. Many tools call home, and many suites skip
+        tests, so these two together mean nothing.
+        """
+        may_be_any = has_failed or _NEEDS_CONNECTION.search(evidence)
+        entries = (each for each in self.entries if not _TELEMETRY.search(each))
+        return BlockedHosts(tuple(each for each in entries if may_be_any or _is_named(each, evidence)))
 
     def ask_if_named(self, what: str, output: str) -> None:
         """Raise `HostsNeeded` if `output` names a blocked destination. `what` begins the description."""

@@ -102,7 +102,9 @@ class _Search:
     def hosts(self) -> Iterator[str]:
         """Yield the blocked connections that no failure has reported, as a test may skip itself instead."""
         blocked = self._workspaces.blocked_hosts(self._worktree)
-        yield from filter(None, [blocked.note])
+        reasons = [line for line in self._output.splitlines() if "skip" in line.lower()]
+        suspects = blocked.suspects("\n".join([self._tests, *reasons]), has_failed=self._has_failed)
+        yield from filter(None, [suspects.note])
 
     def tools(self) -> Iterator[str]:
         """Yield the programs that the output or a test names, and that the worktree does not find."""
