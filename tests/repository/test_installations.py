@@ -14,8 +14,10 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.workspace import installations
 from tessera.repository.workspace.installations import Reuse
 from tessera.repository.workspace.workspaces import Workspaces
+from tessera.team.supervisor import cleanup
 from tests.repository.worktree_factory import WorktreeFactory
 from tests.support.team.landings import finish, land, outcome
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.costly
 
@@ -270,15 +272,15 @@ def test_the_pool_is_bounded_in_number_size_idleness_and_age(trees, monkeypatch)
         trees.remove(worktree)
     now_us = real_runtime().now_us()
     trees.shelves()
-    installations.trim_all(now_us + 2 * DAY_US)
+    installations.Pool(trees.project.state).trim(now_us + 2 * DAY_US)
     assert len(trees.shelves()) == installations.SLOTS_MAX
 
     size = int((trees.shelves()[0] / "size").read_text())
     monkeypatch.setattr(installations, "BYTES_MAX", size * 5 // 2)
-    installations.trim_all(now_us)
+    installations.Pool(trees.project.state).trim(now_us)
     assert len(trees.shelves()) == 2
 
-    installations.trim_all(now_us + 4 * DAY_US)
+    installations.Pool(trees.project.state).trim(now_us + 4 * DAY_US)
     assert trees.shelves() == []
 
     trees.remove(trees.warm("g"))
@@ -295,10 +297,25 @@ def test_what_a_crash_leaves_is_deleted_and_never_used(trees):
     trash.mkdir(parents=True)
 
     trees.warm("second")
-    installations.trim_all(real_runtime().now_us())
+    installations.Pool(trees.project.state).trim(real_runtime().now_us())
     trees.repository.worktrees.remove_incomplete()
 
     assert (trees.installs, trees.shelves(), trash.parent.exists()) == (2, [], False)
+
+
+def test_a_supervisor_does_not_wait_for_the_pools_of_other_repositories(trees, monkeypatch):
+    leftover = trees.project.state.with_name("other") / "installations/key.1"
+    leftover.mkdir(parents=True)
+    has_returned = threading.Event()
+    remove_tree = installations.remove_tree
+    monkeypatch.setattr(
+        installations, "remove_tree", lambda path: has_returned.wait(60) and remove_tree(path)
+    )
+
+    cleanup.remove_unused(trees.project.store, trees.repository, trees.workspaces)
+
+    has_returned.set()
+    until(lambda: not leftover.exists())
 
 
 def test_ten_thousand_files_are_moved_and_not_read_again(trees, monkeypatch):

@@ -279,12 +279,15 @@ class Worktrees:
             self._unregister(worktree)
 
     def remove_incomplete(self) -> None:
-        """Delete worktrees whose creation or removal was interrupted. They hold no work."""
+        """Delete worktrees whose creation or removal was interrupted. They hold no work.
+
+        The disk space of removed worktrees is freed in the background.
+        """
         with locked(self._clone.state / "worktrees.lock"):
             for name in self._names():
                 self._remove_incomplete(Worktree(self._clone, name))
         for trash in [each for area in self._clone.areas for each in area.glob(f"{_TRASH}*")]:
-            remove_tree(trash)
+            threading.Thread(target=remove_tree, args=[trash]).start()
 
     def _remove_incomplete(self, worktree: Worktree) -> bool:
         """Delete a worktree if it is incomplete and no process is changing it. Return True if it is gone."""

@@ -228,15 +228,14 @@ class Pool:
         self.trim()
 
 
-def trim_all(now_us: int) -> None:
-    """Delete the idle installations of all the user's repositories."""
-    for home in {worktrees_home(), state_home() / REPOSITORIES}:
-        for directory in home.glob(f"*/{_DIRECTORY}"):
-            Pool(directory.parent).trim(now_us)
+def all_areas() -> list[Path]:
+    """Return the directories in which the user's repositories have their worktrees and pools."""
+    return [area for home in {worktrees_home(), state_home() / REPOSITORIES} for area in home.glob("*/")]
 
 
 def _delete(slot: Path) -> None:
     with suppress(OSError), locked(slot / _LOCK, busy=BlockingIOError()):  # it may be in use
+        (slot / RECORD).unlink(missing_ok=True)
         remove_tree(slot)
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -77,9 +78,16 @@ def remove_unused(store: Tessera, repository: Repository, workspaces: Workspaces
             if _is_unused(store, repository, worktree, live):
                 workspaces.remove(worktree, f"Unfinished: {worktree.name}")
     try_directories.remove_unused(workspaces)
-    installations.trim_all(repository.runtime.now_us())
+    # No task waits for this. If the process exits first, a later one deletes the rest.
+    arguments = installations.all_areas(), repository.runtime.now_us()
+    threading.Thread(target=_trim, args=arguments, daemon=True).start()
     with suppress(Forbidden, GitError, ScopeDenied):
         call_branches.delete_abandoned(store, repository)
+
+
+def _trim(areas: list[Path], now_us: int) -> None:
+    for area in areas:
+        Pool(area).trim(now_us)
 
 
 def _is_unused(store: Tessera, repository: Repository, worktree: Worktree, live: set[str]) -> bool:
