@@ -90,7 +90,9 @@ class Observation:
         recordings = self._recordings()
         wrapped = {path.name.split("-", 2)[-1] for path in recordings}
         own = {path: kind for kind in self._kinds(wrapped) for path in self._new_reports(kind.files)}
-        reports = [path for path in self._new_reports(self._junit) if path not in own]
+        # A wrapper has recorded what is in its program's own reports.
+        known = self._reports([glob for kind in self._kinds() for glob in kind.files] if self._junit else [])
+        reports = [path for path in self._new_reports(self._junit) if path not in known]
         if not (recordings or own or reports):
             return PartResult(self._part, code, output, None, seconds_max)
         tests: list[Test] = []

@@ -62,6 +62,7 @@ class Outcome(NamedTuple):
     code: int
     tests: list[Test] | None  # None if it has not reported any, as after a usage error
     only_tests_failed: bool = False  # nothing but the failures in `tests` explains `code`
+    has_continued: bool = False  # it was told to continue past failed tests, and did
 
 
 @dataclass(frozen=True)
@@ -73,6 +74,7 @@ class Call:
     root: Path  # of the worktree
     scratch: Path  # an empty directory for reports
     env: dict[str, str]  # without what would make a nested runner report its tests
+    excused: frozenset[str] = frozenset()
 
     def relative(self, path: str | Path) -> str:
         """Return a path relative to the repository's root, as in the name of a test."""
@@ -153,7 +155,10 @@ def run(wrappers: Mapping[str, Wrapper], directory: str, argv: Sequence[str]) ->
     program = os.path.basename(argv[0])
     recording = Path(directory, RESULTS, f"{time.time_ns()}-{os.getpid()}-{program}")
     with tempfile.TemporaryDirectory(dir=directory) as scratch:
-        call = Call(argv[0], list(argv[1:]), Path(settings.root), Path(scratch), _hidden(settings.added))
+        env = _hidden(settings.added)
+        call = Call(
+            argv[0], list(argv[1:]), Path(settings.root), Path(scratch), env, frozenset(settings.excused)
+        )
         try:
             outcome = wrappers[program].run(call)
         except UnreadableReport as error:
@@ -177,11 +182,11 @@ def _hidden(added: Sequence[Addition]) -> dict[str, str]:
 def _record(outcome: Outcome, excused: set[str], path: Path) -> int:
     """Write the tests to a file. Return 0 if only excused ones have failed, or else the program's code."""
     failed = {test.name for test in outcome.tests or () if test.status is Status.FAILED}
-    continued = failed & excused if outcome.only_tests_failed else set()
+    continued = failed & excused if outcome.only_tests_failed or outcome.has_continued else set()
     lines: list[object] = []
     for test in outcome.tests or ():
         is_excused = test.status is Status.FAILED and test.name in continued
         lines.append({"test": replace(test, is_excused=is_excused, error=test.error[-ERROR_CHARS_MAX:])})
     path.parent.mkdir(exist_ok=True)
     path.write_bytes(msgspec.json.Encoder().encode_lines([*lines, {"event": "finished"}]))
-    return 0 if failed and failed == continued else outcome.code
+    return 0 if outcome.only_tests_failed and failed and failed == continued else outcome.code

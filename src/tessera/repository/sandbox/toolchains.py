@@ -80,6 +80,7 @@ CREDENTIALS: Final = (
     *(".npmrc", ".pypirc", ".cargo/credentials", ".cargo/credentials.toml", ".local/share/keyrings"),
     *(".claude.json", "Library/Keychains", ".gem/credentials", ".local/share/gem/credentials"),
     *(".bundle/config", ".composer/auth.json", ".config/composer/auth.json"),
+    *(".m2/settings.xml", ".m2/settings-security.xml", ".gradle/gradle.properties"),
 )
 _PREFIX_SIGNS: Final = ("lib", "libexec", "pyvenv.cfg", "conda-meta", "specifications", "autoload.php")
 _SYSTEM_PROGRAMS: Final = ("/usr/bin", "/usr/sbin", "/bin", "/sbin")
