@@ -135,7 +135,10 @@ class SandboxLauncher(Launcher):
 
     def _inherit(self, env: Mapping[str, str]) -> dict[str, str]:
         requested = (*self.sandbox.settings.env, *self._access.env)
-        return toolchains.passed_variables(env, requested) | {
+        passed = toolchains.passed_variables(env, requested)
+        if "GEM_HOME" not in passed:
+            passed |= toolchains.gem_variables(env, self.home)
+        return passed | {
             "HOME": str(self.home),
             "MISE_TRUSTED_CONFIG_PATHS": "/",  # the sandbox confines what mise runs
         }
