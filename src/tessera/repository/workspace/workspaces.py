@@ -38,7 +38,8 @@ from tessera.repository.sandbox.blocked_hosts import NONE_BLOCKED, BlockedHosts
 from tessera.repository.sandbox.launcher import SandboxLauncher
 from tessera.repository.sandbox.policy import NO_ACCESS, Access
 from tessera.repository.sandbox.sandbox import Sandbox, SandboxUnavailable
-from tessera.repository.workspace import agent_settings, included_files, manifests
+from tessera.repository.workspace import agent_settings, build_directories, included_files, manifests
+from tessera.repository.workspace.build_directories import KeptBuilds
 from tessera.repository.workspace.installations import Pool, Reuse, Run
 from tessera.wake.processes import started
 
@@ -178,7 +179,7 @@ class Workspaces:
                 self._borrow(worktree, reuse)
                 return
             else:
-                self._run_commands(worktree, reuse, run)
+                self._run_with_or_without_builds(worktree, reuse, run)
             record = _read(worktree) or self._new_record(env)
             _write(worktree, msgspec.structs.replace(record, settings=self._digest))
 
@@ -220,14 +221,22 @@ class Workspaces:
             self.sandbox.backend.release(worktree.path)
         return bool(servers)
 
-    def remove(self, worktree: Worktree, message: str | None) -> None:
+    def remove(self, worktree: Worktree, message: str | None, *, keeps_builds: bool = False) -> None:
         """Delete `worktree`, after stopping its processes and committing any changes with `message`.
 
         Without a `message`, the work is already saved. This also runs the teardown command and frees the
-        worktree's ports.
+        worktree's ports. With `keeps_builds`, its build directories wait for the next round of its task.
         """
+        worktrees = self.repository.worktrees
+
+        def before_removal() -> None:
+            self.release(worktree)
+            task_id = worktrees.task_of(worktree)
+            if keeps_builds and task_id and not worktree.is_disposable:
+                KeptBuilds(worktree.area).keep(worktree, task_id)
+
         self.launcher(worktree).end_processes()
-        self.repository.worktrees.remove(worktree, message, lambda: self.release(worktree))
+        worktrees.remove(worktree, message, before_removal)
 
     def _learn_secrets(self, worktree: Worktree) -> None:
         """Register the values in the worktree's copied `.env` files for redaction from the transcript."""
@@ -288,6 +297,18 @@ class Workspaces:
     def _new_record(self, env: Mapping[str, str]) -> _Preparation:
         recorded = {name: env[name] for name in _RECORDED if name in env}
         return _Preparation(strays.owner(), recorded, sandbox=self.sandbox_settings)
+
+    def _run_with_or_without_builds(self, worktree: Worktree, reuse: Reuse | None, run: Run) -> None:
+        """Run the commands. If they fail with an earlier round's build directories, try without them."""
+        try:
+            self._run_commands(worktree, reuse, run)
+        except SetupFailed:
+            if not build_directories.has_restored(worktree):
+                raise
+            self._tear_down(worktree)
+            build_directories.delete_restored(worktree)
+            self._run_commands(worktree, reuse, run)
+        build_directories.accept_restored(worktree)
 
     def _run_commands(self, worktree: Worktree, reuse: Reuse | None, run: Run) -> None:
         """Run `install`, unless the pool has its result, and then `setup`."""

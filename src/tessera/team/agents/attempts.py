@@ -43,7 +43,8 @@ from tessera.repository.git.markerless_conflicts import UNDECIDED_NOTE
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import name_of
-from tessera.repository.workspace import installations
+from tessera.repository.workspace import build_directories, installations
+from tessera.repository.workspace.build_directories import KeptBuilds
 from tessera.repository.workspace.installations import Reuse
 from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
 from tessera.team.agents import prompts
@@ -143,13 +144,15 @@ class Attempts:
             for task_id in {last_task.task_id, lease.task_id}:
                 self._remove_worktrees(task_id)
             earlier_branches = repository.branches.of_task(name_of(last_task.task_id))
+            builds = KeptBuilds(repository.clone.areas[0])
+            builders = self._earlier_builders(context, builds)
             repository.clone.refresh()
             worktree, task_branch = repository.worktrees.begin(
                 lease.task_id,
                 lease.attempts,
                 base,
                 self.shared_worktree(),
-                at=author_path,
+                at=author_path or builds.path_for(builders),
                 is_disposable=call.snapshot is not None,
             )
             if call.snapshot and call.after:  # so that `git status` and `git diff` print what the lead sees
@@ -164,6 +167,8 @@ class Attempts:
         merged = earlier_work.merge(
             context, repository, worktree, base, [*filter(None, [interrupted]), *needed_work], rejected
         )
+        if builders:
+            builds.restore(worktree, builders)
         saved = Checkpoint(
             program=choice.name,
             session="",
@@ -234,6 +239,14 @@ class Attempts:
         saved.save(context)
         return saved, worktree, [*situation, *notes]
 
+    def _earlier_builders(self, context: Context, builds: KeptBuilds) -> set[str]:
+        """Return the ids of the tasks whose build directories a new attempt may take over."""
+        is_disposable = call_in(context.lease.brief).snapshot is not None
+        if is_disposable or self.shared_worktree() is not None or not builds.has_any():
+            return set()
+        store = context.store
+        return {task.task_id for task in team_tasks.lineage_of(store, store.task(context.lease.task_id))}
+
     def prepare(self, context: Context, saved: Checkpoint, worktree: Worktree, is_resumed: bool) -> list[str]:
         """Run the workspace's setup in `worktree`, and return notes for the agent's prompt.
 
@@ -246,7 +259,8 @@ class Attempts:
         has_setup = settings.commands and not worktree.is_disposable
         repository = self.repository.toward(call_in(context.lease.brief).change)
         base = saved.worktree.base
-        reuse = Reuse(lambda: not has_work and base == repository.local_target())
+        is_pristine = not (has_work or build_directories.has_restored(worktree))
+        reuse = Reuse(lambda: is_pristine and base == repository.local_target())
         if has_setup:
             context.progress("preparing the workspace")
         context.shows_life(lambda: True)  # setup has its own time limit
@@ -308,14 +322,16 @@ class Attempts:
                 and saved.finished.commit != task_branch.base
                 and self.shared_worktree() is None
             ):
-                self.workspaces.remove(worktree, None)  # be quick: the merge waits for this
+                self.workspaces.remove(
+                    worktree, None, keeps_builds=True
+                )  # be quick: the merge waits for this
                 return
             if (
                 self.repository.checkout.git.resolve(HEADS + task_branch.branch) is None
             ):  # it was not submitted
                 message = ignored_files.noted_in(message, worktree)
             if self.shared_worktree() is None:
-                self.workspaces.remove(worktree, message)
+                self.workspaces.remove(worktree, message, keeps_builds=True)
             else:
                 self.repository.worktrees.detach(worktree, message)
             self.repository.branches.delete(task_branch.branch, if_part_of=task_branch.base)
@@ -353,9 +369,10 @@ class Attempts:
     def _remove_worktrees(self, task_id: str) -> None:
         """Remove the worktrees of a task's earlier attempts, after committing their unfinished work."""
         for worktree in self.repository.worktrees.of_task(task_id):
-            self.workspaces.remove(
-                worktree, ignored_files.noted_in(f"Unfinished work on {task_id}", worktree)
-            )
+            message = ignored_files.noted_in(f"Unfinished work on {task_id}", worktree)
+            # A worker that has yet to learn that it lost its lease would remove a new worktree at this path.
+            with occupying(worktree.path) as is_vacant:
+                self.workspaces.remove(worktree, message, keeps_builds=is_vacant)
 
 
 @contextmanager

@@ -40,6 +40,7 @@ from tessera.repository.git.worktree import CHECK_WORKTREE, Worktree
 from tessera.repository.git.worktrees import name_of
 from tessera.repository.processes import strays
 from tessera.repository.workspace import installations, try_directories
+from tessera.repository.workspace.build_directories import KeptBuilds
 from tessera.repository.workspace.installations import Pool
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, Workspaces
 from tessera.team.agents.live import listing
@@ -88,6 +89,7 @@ def remove_unused(store: Tessera, repository: Repository, workspaces: Workspaces
 def _trim(areas: list[Path], now_us: int) -> None:
     for area in areas:
         Pool(area).trim(now_us)
+        KeptBuilds(area).trim(now_us)
 
 
 def _is_unused(store: Tessera, repository: Repository, worktree: Worktree, live: set[str]) -> bool:
@@ -275,7 +277,7 @@ def remove_everything(
 
 
 def remove_spare_files(checkout: Checkout, say: Callable[[str], object], runtime: Runtime) -> None:
-    """Remove only the kept installations, and the directories of `tessera try` that have no edits."""
+    """Remove the kept installations and builds, and the directories of `tessera try` without edits."""
     if state_directory.find(checkout):
         workspace = Workspace()
         with suppress(InvalidRequest):  # without valid settings, there is no teardown
@@ -287,6 +289,7 @@ def _remove_spare_files(workspaces: Workspaces, say: Callable[[str], object]) ->
     try_directories.remove_all(workspaces, say)
     for area in workspaces.repository.clone.areas:
         Pool(area).clear()
+        KeptBuilds(area).clear()
     Checker(workspaces.repository, workspaces).discard_prepared()
 
 

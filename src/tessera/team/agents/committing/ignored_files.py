@@ -22,6 +22,7 @@ from tessera.repository.git.checkout_files import PathChange
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.command import GitError, joined
 from tessera.repository.git.worktree import Worktree
+from tessera.repository.workspace import build_directories
 from tessera.repository.workspace.manifests import is_manifest
 
 NAMES_SHOWN_MAX: Final = 20
@@ -34,7 +35,7 @@ _CACHE: Final = re.compile(
     | \.(coverage|DS_Store|git|gradle|hypothesis|nox|tox|turbo|yarn) | settings\.local\.json""",
     re.VERBOSE,
 )
-_CACHE_MARKERS: Final = ("CACHEDIR.TAG", "pyvenv.cfg")
+_CACHE_MARKERS: Final = ("CACHEDIR.TAG", "pyvenv.cfg", *build_directories.MARKERS)
 # Beside a manifest, these directories hold what tools have built, downloaded or recorded.
 _OUTPUT_DIRECTORY: Final = re.compile(
     r"""_?build | _?site | dist | target | out | obj | coverage | htmlcov | cmake-build-.* | te?mp | logs?
