@@ -59,21 +59,25 @@ class Observation:
         """
         command = Observed(self._root, self._directory, env, excused)
         added = [Addition("PATH", str(self._directory / "bin"), os.pathsep)]
+        at_end: list[Addition] = []
         files: dict[str, bytes] = {}
         for language in LANGUAGES:
             observer = language.observe(command)
-            added += observer.variables
+            (at_end if observer.comes_last else added).extend(observer.variables)
             files |= observer.files
             for program, wrapper in language.wrappers.items():
                 if shutil.which(program, path=env.get("PATH")):
                     files[f"bin/{program}"] = wrapper.script()
-        settings = Settings.of(self._root, excused, added)
+        settings = Settings.of(self._root, excused, [*added, *at_end])
         files["settings.json"] = json.dumps(msgspec.to_builtins(settings)).encode()
         untrusted_files.remove(self._scratch, self._name)
         for name, content in files.items():
             untrusted_files.write(self._scratch, f"{self._name}/{name}", content, mode=0o700)
         old = {"PATH": os.defpath, **env}
-        return {name: separator.join(filter(None, (text, old.get(name)))) for name, text, separator in added}
+        new = {name: separator.join(filter(None, (text, old.get(name)))) for name, text, separator in added}
+        for name, text, separator in at_end:
+            new[name] = separator.join(filter(None, (old.get(name), text)))
+        return new
 
     def mark_environments(self) -> None:
         """Make a worktree's virtual environments load the observer even if the command sets PYTHONPATH."""

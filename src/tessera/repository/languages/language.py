@@ -89,6 +89,7 @@ class Observer(NamedTuple):
 
     files: Mapping[str, bytes] = {}  # relative to `Observed.directory`, whose `bin` is first on PATH
     variables: Sequence[Addition] = ()
+    comes_last: bool = False  # the additions follow the variables' values instead
 
 
 def observer_file(name: str) -> bytes:
