@@ -231,6 +231,7 @@ class Checker:
             reuse=Reuse(lambda: run.commit == self._repository.local_target(), borrows=False),
             announce=partial(self._announced, label, "the setup"),
             is_installed=is_installed,
+            target=self._repository.parent_branch,
         )
         commands = [language.before_check for language in run.languages if language.before_check]
         for command in commands if self._repository.landing.parts else ():
