@@ -15,6 +15,7 @@ from tests.monitoring.alerts.rules import written
 from tests.server.browser.conftest import WAIT_MS, sign_in
 from tests.server.pages import every_form, sign_in_command
 from tests.server.running import HOST, serving
+from tests.support.waiting import until
 
 RULES = '[[rules]]\nwhen = "question"\ntell = ["desk"]\n'
 LINES = "input:not([type=hidden], [type=checkbox], [type=radio])"
@@ -22,6 +23,7 @@ UNFOLD = """form => {
     for (const node of document.querySelectorAll("details")) {
         if (node.contains(form) || form.contains(node)) node.open = true;
     }
+    return form.isConnected;
 }"""
 # The number of actions that Enter could stand for. A disabled first button turns it off.
 ACTIONS = """form => {
@@ -96,7 +98,7 @@ class User:
         if self.case.after:
             self.page.locator("[name=task]").check()
             self.page.get_by_role("button", name=re.compile(self.case.after)).click()
-        self.form.evaluate(UNFOLD)
+        until(lambda: self.form.evaluate(UNFOLD))  # a live update may just have replaced the form
         expect(self.form).to_have_attribute("action", self.action)
         self.page.evaluate("() => { window.stays = true; }")
 
