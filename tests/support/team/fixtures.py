@@ -11,6 +11,7 @@ import pytest
 from tessera.retention import removal
 from tests.support.team import forking
 from tests.support.team.cli_runner import InProcess
+from tests.support.team.go_cache import compiled_go  # noqa: F401
 from tests.support.team.project import IDENTITY, Project
 from tests.support.team.shell_workers import Workers
 from tests.support.team.started_team import Team

@@ -217,11 +217,11 @@ PROJECTS: dict[str, tuple[dict[str, str], str | None, str | None]] = {
         "cargo fetch",
         "cargo test --workspace",
     ),
-    "Go": ({"go.mod": "", "Makefile": "test := 1\ncheck:\n"}, "go mod download", "go test ./..."),
+    "Go": ({"go.mod": "", "Makefile": "test := 1\ncheck:\n"}, "go mod download", "go build ./..."),
     "Go workspace with vendored modules": (
         {"go.work": "use .\nuse (\n\t./a // first\n\t./b\n)", "vendor/modules.txt": ""},
         None,
-        "go test ./... ./a/... ./b/...",
+        "go build ./... ./a/... ./b/...",
     ),
     "Make with submodules": (
         {"GNUmakefile": "check: all", ".gitmodules": ""},
@@ -243,7 +243,7 @@ PROJECTS: dict[str, tuple[dict[str, str], str | None, str | None]] = {
         f"{NPM_INSTALL} && npm run build",
         "npm run build && npm test",
     ),
-    "Cargo with a lock file": ({"Cargo.toml": "", "Cargo.lock": ""}, "cargo fetch --locked", "cargo test"),
+    "Cargo with a lock file": ({"Cargo.toml": "", "Cargo.lock": ""}, "cargo fetch --locked", "cargo build"),
     "CMake without tests": ({"CMakeLists.txt": "# enable_testing()"}, CMAKE_SETUP, CMAKE.format("")),
     "CMake with options and a Makefile": (
         {
@@ -344,7 +344,7 @@ PROJECTS: dict[str, tuple[dict[str, str], str | None, str | None]] = {
     "invalid manifests": (
         {"package.json": '{"scripts": 1, "workspaces": 2}', "Cargo.toml": "[", "pyproject.toml": "tool = 1"},
         f"{NPM_INSTALL} && cargo fetch",
-        "cargo test",
+        "cargo build",
     ),
 }
 

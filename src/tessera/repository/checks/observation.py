@@ -28,7 +28,7 @@ from tessera.repository import transcript, untrusted_files
 from tessera.repository.checks.results import NAME_CHARS_MAX, PartResult
 from tessera.repository.config import Part
 from tessera.repository.languages.language import Observed, Report
-from tessera.repository.languages.registry import LANGUAGES
+from tessera.repository.languages.registry import BY_MODULE, LANGUAGES
 from tessera.repository.runners import report_files
 from tessera.repository.runners.outcomes import Status, Test
 from tessera.repository.runners.report_files import JUnitCase, UnreadableReport
@@ -61,13 +61,13 @@ class Observation:
         added = [Addition("PATH", str(self._directory / "bin"), os.pathsep)]
         at_end: list[Addition] = []
         files: dict[str, bytes] = {}
-        for language in LANGUAGES:
+        for module, language in BY_MODULE.items():
             observer = language.observe(command)
             (at_end if observer.comes_last else added).extend(observer.variables)
             files |= observer.files
             for program, wrapper in language.wrappers.items():
                 if shutil.which(program, path=env.get("PATH")):
-                    files[f"bin/{program}"] = wrapper.script()
+                    files[f"bin/{program}"] = wrapper.script(module)
         settings = Settings.of(self._root, excused, [*added, *at_end])
         files["settings.json"] = json.dumps(msgspec.to_builtins(settings)).encode()
         untrusted_files.remove(self._scratch, self._name)

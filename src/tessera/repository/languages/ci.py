@@ -12,17 +12,20 @@ from __future__ import annotations
 import posixpath
 import re
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
 import yaml
 
 from tessera.agent_programs.record import table
+from tessera.core.text.safe_text import shortened
 from tessera.repository.languages.jobs import DELIVERY, HOUSEKEEPING, Job, JobCommand, Script
 from tessera.repository.languages.registry import LANGUAGES
 from tessera.repository.languages.toolchain import MAKEFILES, Directory, Toolchain, strings
 
+GAP_CHARS_MAX: Final = 100
+GAPS_MAX: Final = 20
 _GITLAB: Final = ".gitlab-ci.yml"
 _WORKFLOW: Final = re.compile(r"\.(github|gitea|forgejo)/workflows/[^/]+\.ya?ml|\.gitlab-ci\.yml")
 _EVENTS: Final = frozenset(("push", "pull_request", "merge_group", "workflow_call"))
@@ -148,9 +151,9 @@ def _commands(script: Script) -> Iterator[JobCommand]:
     for line in re.split(r"\n|&&", re.sub(r"(?m)(^|\s)#.*|\\\n", " ", script.text)):
         command = " ".join(line.split())
         if command and command.isprintable():
-            canonical = _canonical(command)
-            is_safe = bool(_LITERAL.fullmatch(canonical)) and not DELIVERY.search(command)
-            yield JobCommand(command, canonical, is_portable and is_safe, variables)
+            usual = canonical(command)
+            is_safe = bool(_LITERAL.fullmatch(usual)) and not DELIVERY.search(command)
+            yield JobCommand(command, usual, is_portable and is_safe, variables)
 
 
 def other_tests(jobs: Sequence[Job]) -> list[Toolchain]:
@@ -163,22 +166,31 @@ def other_tests(jobs: Sequence[Job]) -> list[Toolchain]:
     ][:1]
 
 
-def not_covered(check: str, jobs: Sequence[Job]) -> Iterator[str]:
-    """Yield the services, external workflows and verifying commands of CI that `check` does not name."""
-    parts = (re.sub(r"^(\w+=\S* )+| --ignore=\S+", "", part.strip("() ")) for part in check.split("&&"))
-    covered = set(map(_canonical, parts))
+def not_covered(check: Sequence[str], jobs: Sequence[Job]) -> list[str]:
+    """Return the services, external workflows and verifying commands of CI that the check leaves out.
+
+    `check` has the text of the check's commands, and of the recipes and scripts that they run.
+    """
+    parts = re.split(r"&&|\n", "\n".join(check))
+    covered = {canonical(re.sub(r"^(\w+=\S* )+| --ignore=\S+", "", part.strip("()@ \t"))) for part in parts}
+    gaps = list(dict.fromkeys(shortened(gap, GAP_CHARS_MAX) for gap in _left_out(covered, jobs)))
+    more = [f"and {len(gaps) - GAPS_MAX:,} more"] if gaps[GAPS_MAX:] else []
+    return gaps[:GAPS_MAX] + more
+
+
+def _left_out(covered: Collection[str], jobs: Sequence[Job]) -> Iterator[str]:
     for job in jobs:
         yield from (f"tests that need the service {name!r}" for name in job.services)
         yield from (f"the workflow {name.split('@')[0]!r}" for name in job.calls if "@" in name)
-        uses_cmake = "ctest" in check and any(step.command.startswith("cmake") for step in job.steps)
+        uses_cmake = "ctest" in covered and any(step.command.startswith("cmake") for step in job.steps)
         for step in job.steps:
             command = step.canonical
-            is_covered = command in covered or (uses_cmake and re.match(r"ctest|cmake|make test$", command))
+            is_covered = command in covered or (uses_cmake and re.match(r"cmake|make test$", command))
             if _VERIFIES.search(command) and not HOUSEKEEPING.search(command) and not is_covered:
                 yield step.command
 
 
-def _canonical(command: str) -> str:
+def canonical(command: str) -> str:
     """Normalize a command, so that different ways to write it compare equal."""
     for pattern, replacement in (spelling for language in LANGUAGES for spelling in language.ci.spellings):
         command = re.sub(pattern, replacement, command)

@@ -36,7 +36,7 @@ class CI:
 
     tests: str = NOTHING  # the start of a canonical command that runs tests
     # Patterns with replacements. They make a command canonical, by removing what changes no test's result.
-    spellings: Sequence[tuple[str, str]] = ()
+    spellings: Sequence[tuple[str, str | Callable[[re.Match[str]], str]]] = ()
     rewrites: Sequence[tuple[str, str]] = ()  # the same for whole scripts, to remove what only CI can expand
     actions: Mapping[str, str] = field(default_factory=dict)  # their commands, with `{input}` for each input
     variables: Sequence[str] = ()  # those to take over; others may describe only the CI machine

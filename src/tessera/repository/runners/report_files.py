@@ -22,9 +22,11 @@ from tessera.repository.runners.outcomes import Status, Test
 
 REPORT_BYTES_MAX: Final = 100_000_000
 NESTED_ELEMENTS_MAX: Final = 500
+ERROR_CHARS_MAX: Final = 4_000  # of one test, before it is redacted and shortened
 _ENCODING: Final = re.compile(rb"""<\?xml[^>]{1,100}?encoding\s*=\s*["']([\w.-]+)""")
 _SUITES: Final = ("testsuites", "testsuite")
 _FAILURES: Final = ("failure", "error")
+_TEXTS: Final = (*_FAILURES, "system-out", "system-err")
 # The values of a test case's `status` or `result`, which CTest and GoogleTest write instead of an element.
 _STATUS_OF: Final = {
     **dict.fromkeys(("disabled", "notrun", "skipped", "suppressed"), Status.SKIPPED),
@@ -102,6 +104,7 @@ class JUnitCase:
     name: str
     status: Status = Status.PASSED
     is_todo: bool = False  # node:test reports the expected failure of such a test too
+    error: str = ""  # the end of its failure's text and of its output
 
 
 def parse_junit(content: bytes) -> list[JUnitCase]:
@@ -129,6 +132,7 @@ def _decoded(content: bytes) -> bytes | str:
 class _Element(NamedTuple):
     suite: str  # the name of the innermost suite around it
     case: JUnitCase | None
+    tag: str = ""
 
 
 class _JUnitReader:
@@ -144,7 +148,7 @@ class _JUnitReader:
             raise UnreadableReport(f"it is not JUnit XML, because its root element is <{tag}>")
         if len(self._open) >= NESTED_ELEMENTS_MAX:
             raise UnreadableReport(f"its elements are nested more than {NESTED_ELEMENTS_MAX} deep")
-        suite, case = self._open[-1] if self._open else _Element("", None)
+        suite, case, _ = self._open[-1] if self._open else _Element("", None)
         if tag in _SUITES:
             suite = attributes.get("name", "")
         elif tag == "testcase":
@@ -156,7 +160,12 @@ class _JUnitReader:
             _apply_child(case, tag, attributes)
         elif tag in _FAILURES:  # of a whole suite, as in its set-up
             self._cases.append(JUnitCase(suite, "", suite or tag, Status.FAILED))
-        self._open.append(_Element(suite, case))
+        self._open.append(_Element(suite, case, tag))
+
+    def data(self, text: str) -> None:
+        _, case, tag = self._open[-1]
+        if case and case.status is Status.FAILED and tag in _TEXTS:
+            case.error = (case.error + text)[-ERROR_CHARS_MAX:]
 
     def end(self, _: str) -> None:
         self._open.pop()

@@ -1,6 +1,6 @@
 """Start a wrapper in the check's environment, where Python finds no packages by itself.
 
-The arguments are the wrapper's module, the observers' directory, the real program, and its arguments.
+The arguments are the module of its language, the observers' directory, the real program, and its arguments.
 """
 
 from __future__ import annotations

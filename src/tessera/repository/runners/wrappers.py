@@ -16,6 +16,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -24,11 +25,10 @@ import msgspec
 from msgspec.structs import replace
 
 from tessera.repository.runners.outcomes import Status, Test
-from tessera.repository.runners.report_files import UnreadableReport
+from tessera.repository.runners.report_files import ERROR_CHARS_MAX, UnreadableReport
 
 POLL_SECONDS: Final = 0.1
 CHUNK_BYTES: Final = 1 << 20  # more than a pipe holds
-ERROR_CHARS_MAX: Final = 20_000
 RESULTS: Final = "results"  # in the observers' directory; it has a file for each run of a test runner
 _ENTRY: Final = Path(__file__).with_name("wrapper_entry.py")
 
@@ -83,7 +83,7 @@ class Call:
     def option(self, *names: str) -> str | None:
         """Return the value of the last option with one of these names, or None."""
         value = None
-        for word, following in zip(self.arguments, [*self.arguments[1:], ""], strict=True):
+        for word, following in pairwise([*self.arguments, ""]):
             name, has_value, attached = word.partition("=")
             if name in names:
                 value = attached if has_value else following
@@ -141,9 +141,9 @@ class Wrapper(NamedTuple):
     run: Callable[[Call], Outcome | None]  # returns None, without running anything, if the call runs no tests
     words: tuple[str, ...] = ()  # only a call with one of these arguments can run tests; by default, any
 
-    def script(self) -> bytes:
-        """Return the shell script that stands in for the program."""
-        entry = [os.path.realpath(sys.executable), "-I", "-S", os.path.realpath(_ENTRY), self.run.__module__]
+    def script(self, module: str) -> bytes:
+        """Return the shell script that stands in for the program. `module` has the language."""
+        entry = [os.path.realpath(sys.executable), "-I", "-S", os.path.realpath(_ENTRY), module]
         pattern = "|".join(f'*" {word} "*' for word in self.words) or "*"
         template = Path(__file__).with_name("wrapper.sh").read_text()
         return os.fsencode(template.replace("@PATTERN@", pattern).replace("@ENTRY@", shlex.join(entry)))

@@ -16,7 +16,6 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tessera.core.text.safe_text import shortened
 from tessera.repository.config import Landing, Part
 from tessera.repository.git import submodules
 from tessera.repository.git.checkout import Checkout
@@ -28,7 +27,6 @@ from tessera.repository.languages.toolchain import NOT_PROJECTS, Directory, Setu
 from tessera.repository.sandbox import toolchains as sandbox_paths
 from tessera.team.setup import makefiles
 
-GAP_CHARS_MAX: Final = 100
 _SUBMODULES: Final = Toolchain(
     "git submodules", "git", submodules.FILE, setup=("git submodule update --init --recursive",)
 )
@@ -79,8 +77,9 @@ class Detected(Struct, frozen=True):
     def not_covered(self, check: str | None) -> list[str]:
         """Return what `check` is known to leave out, such as the linters that CI runs."""
         gaps = [gap for toolchain in self.toolchains for gap in toolchain.gaps if check == self.tests]
-        gaps += ci.not_covered(check or "", self.jobs)
-        return list(dict.fromkeys(shortened(gap, GAP_CHARS_MAX) for gap in gaps))
+        scripts = [tool.script for tool in self.toolchains if tool.check and tool.check[-1] in (check or "")]
+        gaps += ci.not_covered([check or "", *scripts], self.jobs)
+        return list(dict.fromkeys(gaps))
 
 
 def detect(checkout: Checkout) -> Detected:
@@ -277,7 +276,9 @@ def _completed(root: Directory, path: str, nested: Sequence[Toolchain]) -> list[
     toolchains = [_followed(tool, directory, jobs, inner) for tool in nested if tool.directory == path]
     make = makefiles.detect(directory, "test")
     make_runs_tests = make and all(tool.setup for tool in toolchains) and not _only_delegates(make, inner)
-    return _run_by(replace(make, directory=path), toolchains) if make and make_runs_tests else toolchains
+    if make and make_runs_tests and not _bypasses(jobs, make, toolchains):
+        return _run_by(replace(make, directory=path), toolchains)
+    return toolchains
 
 
 def _followed(
@@ -318,12 +319,10 @@ def _at_root(root: Directory, nested: Sequence[Toolchain]) -> list[Toolchain]:
     has_check = any(toolchain.check for toolchain in toolchains)
     is_tested = has_check or any(toolchain.is_tested for toolchain in nested)
     make = makefiles.detect(root, "test") or (None if is_tested else makefiles.detect(root, "check"))
-    if native and not has_check and not (make and native.gaps):
-        return [
-            *toolchains,
-            replace(native, gaps=(f"the Makefile's own `{make.check[0]}`",)) if make else native,
-        ]
-    if make and not _only_delegates(make, nested):
+    if native and not has_check and (native.has_tests or not make):
+        gaps = (f"the Makefile's own `{make.check[0]}`",) if make else native.gaps
+        return [*toolchains, replace(native, gaps=gaps)]
+    if make and not _only_delegates(make, nested) and not _bypasses(jobs, make, toolchains):
         toolchains = _run_by(make, toolchains)
     elif not is_tested:
         toolchains += ci.other_tests(jobs)
@@ -357,6 +356,13 @@ def _run_by(make: Toolchain, toolchains: Sequence[Toolchain]) -> list[Toolchain]
         tool if tool in others else replace(tool, check=(), is_needed=tool in needed) for tool in toolchains
     )
     return [*tools, make]
+
+
+def _bypasses(jobs: Sequence[Job], make: Toolchain, toolchains: Sequence[Toolchain]) -> bool:
+    """Return True if the checks of `toolchains` are CI's own commands, and CI does not use the Makefile's."""
+    commands = {ci.canonical(command) for tool in toolchains for command in tool.check}
+    steps = {step.canonical for job in jobs for step in job.steps}
+    return bool(commands & steps) and steps.isdisjoint(make.check)
 
 
 def _only_delegates(make: Toolchain, nested: Sequence[Toolchain]) -> bool:

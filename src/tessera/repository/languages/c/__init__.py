@@ -4,21 +4,36 @@ from __future__ import annotations
 
 import posixpath
 import re
+import shlex
 from collections.abc import Sequence
 from typing import Final
 
 from msgspec.structs import replace
 
+from tessera.repository.languages.c import results
+from tessera.repository.languages.check_run import CheckRun
 from tessera.repository.languages.jobs import Job, build_options
-from tessera.repository.languages.language import CI, Language
+from tessera.repository.languages.language import CI, Language, Report
 from tessera.repository.languages.syntax import SLASHES, Syntax
 from tessera.repository.languages.toolchain import Directory, Toolchain
+from tessera.repository.runners.wrappers import Wrapper
 
 _CMAKE_MANIFEST: Final = "CMakeLists.txt"
 _CMAKE_BUILD: Final = "cmake-build"
 # Options that describe the CI machine, such as its compiler.
 _MACHINE_SPECIFIC_OPTION: Final = re.compile(r"CMAKE_(?!\w+_STANDARD$)|VCPKG_")
 _TEST_OPTION: Final = re.compile(r"([^_]+_)?(\w*(BUILD|ENABLE|WITH)_?)?(UNIT_?)?TEST(S|ING)?", re.I)
+_ENABLES_CTEST: Final = re.compile(r"(?im)^[^#\n]*(enable_testing\s*\(|include\s*\(\s*CTest\b)")
+_CHECK_TARGET: Final = re.compile(r"(?im)^\s*add_custom_target\s*\(\s*check[\s)]")
+_TEST_SOURCE: Final = re.compile(r"(?i)(^|[/_.-])(unit)?tests?([/_.-].*)?\.(c|cc|cpp|cxx)$")
+_VENDORED: Final = re.compile(r"(?i)(^|/)(_?vendor(ed)?|(third|3rd).?party|extern(al)?|deps|subprojects)/")
+_CACHES: Final = {"CCACHE_DIR": "ccache"}
+# In their other modes, these caches miss a new header that hides an old one, or trust modification times.
+_BY_CONTENT: Final = {
+    "ccache": {"CCACHE_NODIRECT": "1", "CCACHE_NODEPEND": "1", "CCACHE_SLOPPINESS": ""},
+    "sccache": {"SCCACHE_DIRECT": "false"},
+}
+_LAUNCHERS: Final = ("CMAKE_C_COMPILER_LAUNCHER", "CMAKE_CXX_COMPILER_LAUNCHER")  # Meson finds ccache itself
 _SOURCE_SYNTAX: Final = Syntax(
     files=r"(?i:test.*\.(c|cc|cpp|cxx))$",
     comments=rf"{SLASHES}|^# *if 0\b[\s\S]*?^# *(?:endif|else)",
@@ -41,7 +56,13 @@ _CMAKE_SYNTAX: Final = Syntax(
 
 
 def _detect(directory: Directory, jobs: Sequence[Job] = ()) -> Toolchain | None:
-    return _cmake(directory, jobs) or _meson(directory, jobs)
+    found = list(filter(None, (_cmake(directory, jobs), _meson(directory, jobs))))
+    toolchain = max(found, key=lambda each: each.has_tests, default=None)
+    if toolchain is None or toolchain.has_tests:
+        return toolchain
+    if any(_TEST_SOURCE.search(name) and not _VENDORED.search(name) for name in directory.files):
+        return replace(toolchain, check=(), gaps=(f"the tests: {toolchain.manifest} does not run them",))
+    return replace(toolchain, gaps=("any tests: there are none, so the check only builds",))
 
 
 def _follow(toolchain: Toolchain, directory: Directory, jobs: Sequence[Job]) -> Toolchain:
@@ -62,8 +83,12 @@ def _meson(directory: Directory, jobs: Sequence[Job]) -> Toolchain | None:
         program="meson",
         manifest="meson.build",
         setup=(f"meson setup meson-build{options}",),  # Meson makes git ignore the directory
-        check=("meson compile -C meson-build", "meson test -C meson-build --print-errorlogs"),
-        gaps=() if has_tests else ("any tests: meson.build defines none, so the check only builds",),
+        check=(
+            "meson compile -C meson-build",
+            *(["meson test -C meson-build --print-errorlogs"] * has_tests),
+        ),
+        downloads=_CACHES,
+        has_tests=has_tests,
     )
 
 
@@ -88,7 +113,7 @@ def _cmake(root: Directory, jobs: Sequence[Job]) -> Toolchain | None:
         for name, value in sorted(values.items())
         if not _MACHINE_SPECIFIC_OPTION.match(name)
     ]
-    has_tests = re.search(r"enable_testing\s*\(|include\s*\(\s*CTest\b", text, re.I)
+    tests = _cmake_tests(root)
     return Toolchain(
         name="CMake",
         program="cmake",
@@ -97,13 +122,39 @@ def _cmake(root: Directory, jobs: Sequence[Job]) -> Toolchain | None:
         check=(
             f"cmake -S . -B {_CMAKE_BUILD}{''.join(options)}",
             f"cmake --build {_CMAKE_BUILD} --parallel 4",
-            *([f"ctest --test-dir {_CMAKE_BUILD} --output-on-failure --no-tests=error"] if has_tests else []),
+            *filter(None, [tests]),
         ),
         test_commands=("ctest", "cmake --build"),
-        gaps=()
-        if has_tests
-        else (f"any tests: {_CMAKE_MANIFEST} does not enable CTest, so the check only builds",),
+        downloads=_CACHES,
+        has_tests=bool(tests),
     )
+
+
+def _cmake_tests(root: Directory) -> str | None:
+    """Return the command that runs a CMake project's tests, or None if none is known."""
+    names = (name for name in root.files if name.endswith((_CMAKE_MANIFEST, ".cmake")))
+    texts = {name: root.text(name) for name in sorted(names) if not _VENDORED.search(name)}
+    enabling = [name for name, text in texts.items() if _ENABLES_CTEST.search(text)]
+    if enabling:  # CTest finds only the tests below the directory that has enabled it
+        directories = [posixpath.dirname(name) if name.endswith(_CMAKE_MANIFEST) else "" for name in enabling]
+        build = posixpath.join(_CMAKE_BUILD, min(directories, key=len)).rstrip("/")
+        return f"ctest --test-dir {shlex.quote(build)} --output-on-failure --no-tests=error"
+    has_target = any(map(_CHECK_TARGET.search, texts.values()))
+    return f"cmake --build {_CMAKE_BUILD} --target check" if has_target else None
+
+
+def _isolate(run: CheckRun) -> dict[str, str]:
+    """Compile through ccache, if it is installed and has a shared directory."""
+    variables: dict[str, str] = {}
+    for program in filter(run.has_program, _BY_CONTENT):
+        variables |= _BY_CONTENT[program]
+    if "CCACHE_DIR" in run.env and run.has_program("ccache"):
+        variables |= {name: run.env.get(name, "ccache") for name in _LAUNCHERS}
+    return variables
+
+
+def _in_build(path: str) -> list[str]:
+    return [path, f"*/{path}", f"*/*/{path}"]
 
 
 LANGUAGE: Final = Language(
@@ -112,7 +163,20 @@ LANGUAGE: Final = Language(
     sources=r"\.(c|cc|cpp|cxx|h|hh|hpp|hxx)$",
     programs="cmake|ctest|meson|ninja",
     detect=_detect,
-    ci=CI(follow=_follow),
+    only_builds=r"cmake (?!.*--target)|meson (setup|compile)",
+    ci=CI(
+        spellings=[
+            (r"^ctest\b.*|^cmake --build .*--target test$", "ctest"),
+            (r"^(meson|ninja) (.* )?test\b.*", "meson test"),
+        ],
+        follow=_follow,
+    ),
     is_auxiliary=True,
+    isolate=_isolate,
+    wrappers={"ctest": Wrapper(results.ctest), "meson": Wrapper(results.meson, ("test",))},
+    reports=[
+        Report([_CMAKE_MANIFEST], _in_build("Testing/Temporary/LastTest.log"), results.parse_ctest_log),
+        Report(["meson.build"], _in_build("meson-logs/testlog.json"), results.parse_meson_log),
+    ],
     syntaxes=[_SOURCE_SYNTAX, _CMAKE_SYNTAX],
 )
