@@ -55,6 +55,7 @@ class Tested(Struct, frozen=True, omit_defaults=True):
     summary: str = ""  # such as "212 passed, 3 skipped"
     gaps: tuple[str, ...] = ()  # sentences on the tests that gave no protection, and on flaky ones
     result: str = "passed"  # or "passed except for known failures"
+    uncovered: tuple[str, ...] = ()  # what the project's CI runs, and the check does not
 
 
 class Checked(Struct, frozen=True, omit_defaults=True):

@@ -61,3 +61,19 @@ def test_the_lead_hears_of_a_check_that_keeps_hanging(team):
 
     assert "does not finish within 3 seconds on the merged state" in status
     assert "call answer with only question_id" in status
+
+
+def test_what_only_ci_runs_is_shown_at_set_up_and_once_in_a_job(team, project):
+    steps = "[{run: make test}, {run: test -e Makefile}, {run: cargo test --all-features}]"
+    project.commit(".github/workflows/ci.yml", f"on: push\njobs: {{test: {{steps: {steps}}}}}")
+    project.commit("Makefile", "test:\n\t@test -e Makefile")
+
+    printed = team.set_up(landing={"check": "make test"})
+    lead = team.lead()
+    first, second = [lead.result(lead.change(f"write {name} text")) for name in "ab"]
+
+    assert "omits:    cargo test --all-features. Add" in printed
+    assert "which the check does not cover. Tell the user:\n> cargo test --all-features" in first
+    assert "> test -e" not in first
+    assert "It passed the check" in second
+    assert "all-features" not in second

@@ -33,6 +33,7 @@ from tessera.team.agents import review_setup
 from tessera.team.agents.daily_budget import daily_limits, is_subscription
 from tessera.team.agents.launching.logins import login_of, withheld
 from tessera.team.agents.task_costs import spent_on
+from tessera.team.setup.detection import detect
 from tessera.team.started.records import Records
 from tessera.wake import gita
 
@@ -62,6 +63,7 @@ def settings(team_config: TeamConfig, checkout: Checkout, *, is_own: bool) -> Ro
         "install": team_config.workspace.install or "",
         "setup": team_config.workspace.setup or "",
         "check": _check(team_config),
+        "omits": _omitted(team_config, checkout),
         "review": _review(team_config, blocks),
         "sandbox": _sandbox(sandbox),
         "network": _network(team_config, sandbox, checkout),
@@ -172,6 +174,11 @@ def _copies(team_config: TeamConfig, checkout: Checkout) -> str:
     if others := [pattern for pattern in patterns if pattern.removeprefix("/") not in selected]:
         names.append(f"any ignored file that matches {' '.join(others)}")
     return f"{', '.join(names)}; agents can read these" if names else ""
+
+
+def _omitted(team_config: TeamConfig, checkout: Checkout) -> str:
+    gaps = detect(checkout).not_covered(team_config.landing.tests)
+    return f"{'; '.join(gaps)}. Add those that matter to `check` in {FILE}" if gaps else ""
 
 
 def _check(team_config: TeamConfig) -> str:

@@ -14,6 +14,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from tessera.changes.stored import Tested
@@ -31,7 +32,9 @@ from tessera.repository.config import Landing, Part
 from tessera.repository.git import trees
 from tessera.repository.git.command import Git
 from tessera.repository.git.repository import Repository
+from tessera.repository.languages import ci
 from tessera.repository.languages.registry import BY_NAME, LANGUAGES
+from tessera.repository.languages.toolchain import Directory
 from tessera.repository.permissions.rules import ALLOW
 from tessera.repository.runners.outcomes import Status
 
@@ -118,7 +121,19 @@ def report(repository: Repository, before: str, after: str, result: CheckResult)
     redact = transcript.current().redact
     gaps = tuple(map(redact, _gaps(repository, before, after, result)))
     ending = " except for known failures" if result.named(Status.FAILED) else ""
-    return Tested(redact(result.summary), gaps, f"passed{ending}")
+    uncovered = tuple(map(redact, _uncovered(repository, after)))
+    return Tested(redact(result.summary), gaps, f"passed{ending}", uncovered)
+
+
+def _uncovered(repository: Repository, commit: str) -> list[str]:
+    """Return what the CI of a commit verifies, and the check does not."""
+    files = Files(repository.clone.git, commit)
+    root = Directory(Path(), ".", files.paths, files.paths, read_bytes=lambda path: files.read(str(path)))
+    jobs = list(ci.read_jobs(root))
+    if not jobs:
+        return []
+    check = [text for part in repository.landing.listed_parts for text in files.commands_of(part)]
+    return ci.not_covered(check, jobs)
 
 
 def _gaps(repository: Repository, before: str, after: str, result: CheckResult) -> Iterator[str]:
@@ -196,6 +211,10 @@ class Files:
             if projects or path == ".":
                 return projects
             path = posixpath.dirname(path) or "."
+
+    def read(self, path: str) -> bytes:
+        """Return a file's content, which is empty if it does not exist."""
+        return self._git.run("cat-file", "blob", f"{self._commit}:{path}", exit_codes=(0, 128))
 
     def commands_of(self, part: Part) -> list[str]:
         """Return a part's command, and the recipes and scripts that it runs."""

@@ -19,7 +19,7 @@ from tessera.changes.chains import Chain, LandedRound
 from tessera.changes.git_history import reflog
 from tessera.changes.git_history.landed import Verdict
 from tessera.changes.git_history.reader import HEADS, Reader, Unreadable
-from tessera.changes.lookups import checkpoint_of, output_of
+from tessera.changes.lookups import chain_of, checkpoint_of, output_of
 from tessera.changes.reviews.diffs import Diff
 from tessera.changes.reviews.display import revealed
 from tessera.changes.reviews.verdicts import COMMIT_CHARS_SHOWN
@@ -91,6 +91,16 @@ def _of_check(advance: Advance | None) -> Iterator[str]:
     yield f"It passed the check `{advance.check}`{ending}."
     if gaps := "\n".join(tested.gaps):
         yield f"What the check does not show. Tell the user:\n{quote(gaps)}"
+
+
+def uncovered(store: Tessera, task_id: str) -> str:
+    """Return a note on what CI runs, but the check of a landed change has not, or ""."""
+    newest = chain_of(store, task_id).landed_round
+    advance = checkpoint_of(store, newest.landing.task_id).advance if newest else None
+    commands = "\n".join(advance.tested.uncovered) if advance and advance.check else ""
+    return (
+        commands and f"CI also has these, which the check does not cover. Tell the user:\n{quote(commands)}"
+    )
 
 
 def whereabouts(landed: Landed, verdict: Verdict) -> str:

@@ -19,11 +19,12 @@ from tessera.core.errors import NotFound
 from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
+from tessera.core.task_addresses import ORIGIN
 from tessera.models import Lease, SentTask, TaskView
 from tessera.team.joined.conversation import Holder
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.notices import BETWEEN_TURNS, Notice
-from tessera.team.lead import stalls
+from tessera.team.lead import change_reports, stalls
 from tessera.team.lead.attempts import Contests
 from tessera.team.lead.blocking_tools import WAIT_SECONDS_MAX
 from tessera.team.lead.delegation_tools import Status
@@ -59,7 +60,7 @@ class Reporter:
         self._contests = Contests(session.store)
         self._wakes = ResultWakes(session)
         self._woken: dict[str, SentTask] = {}  # ended tasks that a wake has shown, and `status` has not
-        self._seen: set[str] = set()  # the questions and stalls that the agent has been shown
+        self._seen: set[str] = set()  # the questions, stalls and notes that the agent has been shown
 
     def notice(self, held: Held) -> Notice | None:
         """Return why the agent is needed, as of the last `refresh`."""
@@ -151,16 +152,19 @@ class Reporter:
             return task.state in ENDED_STATES, not reasons.keys().isdisjoint(_subjects(task))
 
         shown: dict[str, str] = {}
+        notes: set[str] = set()
         for task in sorted(tasks.values(), key=urgency, reverse=True):
             if is_wake and not any(urgency(task)):
                 break
             text = self._describe(task, is_listed=True)
             if reasons.get(stalls.stall_of(task.task_id)) == stalls.NOT_STARTED:
                 text += f"\nIt {stalls.NOT_STARTED}."
-            room -= len(text.encode())
+            note = self._job_note(task, notes)
+            room -= len((text + note).encode())
             if room < 0 and shown:
                 break
-            shown[task.task_id] = text
+            shown[task.task_id] = text + note
+            notes.add(_subject_of(task, note))
         others = [task for task in tasks.values() if task.task_id not in shown]
         if any(any(urgency(task)) for task in others):
             closing = f"{len(others)} more: call status{'' if is_wake else ' again'}."
@@ -169,7 +173,7 @@ class Reporter:
         else:
             closing = "All your delegated tasks have ended."
         return "\n\n".join([*shown.values(), closing]), self._shown(
-            [tasks[task_id] for task_id in shown], held
+            [tasks[task_id] for task_id in shown], held, notes
         )
 
     def _status_of(self, task_id: str, first: int, held: Held) -> str:
@@ -185,8 +189,9 @@ class Reporter:
                 text = self._describe(foreign, first)
                 return f"{text}\nIt belongs to {foreign.sender}. Leave its questions to that lead."
         sent = self._list.tasks[task.task_id]
-        text = takeover_line + self._describe(sent, first)
-        self._mark_shown(self._shown([sent], held))
+        note = self._job_note(sent, set())
+        text = takeover_line + self._describe(sent, first) + note
+        self._mark_shown(self._shown([sent], held, {_subject_of(sent, note)}))
         return text if sent.state in ENDED_STATES else f"{text}\n{self.how_to_wait()}"
 
     def _describe(self, task: SentTask, first: int = 0, *, is_listed: bool = False) -> str:
@@ -197,8 +202,20 @@ class Reporter:
             return f"{task.task_id} | {task.title} | has been removed from the store"
         return "\n".join(filter(None, [text, stall]))
 
-    def _shown(self, tasks: list[SentTask], held: Held) -> Shown:
-        return Shown(tasks, self._reasons(held).keys() & {each for task in tasks for each in _subjects(task)})
+    def _job_note(self, task: SentTask, pending: set[str]) -> str:
+        """Return a line about a task's whole job, unless the agent has seen it or it is among `pending`."""
+        if task.state != "done":
+            return ""
+        try:
+            text = change_reports.uncovered(self._session.store(), task.task_id)
+        except NotFound:
+            return ""
+        note = text and f"\n{text}"
+        return "" if _subject_of(task, note) in self._seen | pending else note
+
+    def _shown(self, tasks: list[SentTask], held: Held, notes: set[str]) -> Shown:
+        subjects = {each for task in tasks for each in _subjects(task)}
+        return Shown(tasks, (self._reasons(held).keys() & subjects) | notes)
 
     def _mark_shown(self, shown: Shown) -> None:
         self._seen |= shown.subjects
@@ -230,6 +247,10 @@ class Reporter:
         return {subject: reason for subject, reason in reasons.items() if subject not in quiet}
 
 
+def _subject_of(task: SentTask, note: str) -> str:
+    return f"{task.labels.get(ORIGIN)}:{note}"
+
+
 def _subjects(task: SentTask) -> list[str]:
     return [task.question_id or "", stalls.stall_of(task.task_id)]
 
@@ -238,7 +259,7 @@ class Shown(NamedTuple):
     """The content of a wake."""
 
     tasks: list[SentTask]
-    subjects: set[str]  # the questions and stalls of those tasks
+    subjects: set[str]  # the questions and stalls of those tasks, and the notes about their jobs
 
 
 class ResultWakes:
