@@ -9,6 +9,7 @@ from tessera.core.runtime import real_runtime
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.languages import go
 from tessera.team.setup.detection import detect
+from tests.support.team.init_repository import repository  # noqa: F401
 
 
 def ci(**jobs):
@@ -112,7 +113,7 @@ PROJECTS = {
 
 
 @pytest.mark.parametrize(("files", "check", "gaps"), PROJECTS.values(), ids=PROJECTS)
-def test_the_check_follows_ci(repository, monkeypatch, files, check, gaps):
+def test_the_check_follows_ci(repository, monkeypatch, files, check, gaps):  # noqa: F811
     which = shutil.which
     monkeypatch.setattr(go, "_has_cgo", lambda: False)
     monkeypatch.setattr(shutil, "which", lambda name, **more: name != "cargo-nextest" and which(name, **more))

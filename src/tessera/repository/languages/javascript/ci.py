@@ -30,9 +30,12 @@ def _follow(toolchain: Toolchain, root: Directory, jobs: Sequence[Job]) -> Toolc
         avoids_browsers = _BROWSER_TESTS.search(toolchain.script) and not _needs_browsers(root, job)
         if toolchain.check and not (tests and avoids_browsers):
             tests = list(toolchain.check)
+            script = toolchain.script
+        else:
+            script = "\n".join(script_text(root.json("package.json"), test.split()[-1]) for test in tests)
         check = tuple(dict.fromkeys([*_scripts(toolchain, root, job, _BUILD), *tests])) if tests else ()
         if direct or check != toolchain.check:
-            return replace(toolchain, check=check, workflow=job.file)
+            return replace(toolchain, check=check, script=script, workflow=job.file)
     return toolchain
 
 
