@@ -11,6 +11,8 @@ from tessera.repository.languages import go
 from tessera.team.setup.detection import detect
 from tests.support.team.init_repository import repository  # noqa: F401
 
+# ruff: noqa: F811 - the imported fixture is an argument of the tests
+
 
 def ci(**jobs):
     """Return a workflow. A job is a list of commands and steps, or has them under `steps`."""
@@ -113,7 +115,7 @@ PROJECTS = {
 
 
 @pytest.mark.parametrize(("files", "check", "gaps"), PROJECTS.values(), ids=PROJECTS)
-def test_the_check_follows_ci(repository, monkeypatch, files, check, gaps):  # noqa: F811
+def test_the_check_follows_ci(repository, monkeypatch, files, check, gaps):
     which = shutil.which
     monkeypatch.setattr(go, "_has_cgo", lambda: False)
     monkeypatch.setattr(shutil, "which", lambda name, **more: name != "cargo-nextest" and which(name, **more))
