@@ -44,7 +44,7 @@ PROGRAMS = {
     "jq": Program("jq", "1.6", conda="jq"),
     "less": Program("less", conda="less"),
     "lsof": Program("lsof", conda="lsof"),
-    "maven": Program("mvn", "3.8", conda="maven 3.*", standalone=True),
+    "maven": Program("mvn", "3.9", conda="maven 3.*", standalone=True),
     "maven-repository": Program(
         "",
         None,
