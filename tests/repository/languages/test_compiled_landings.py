@@ -1,6 +1,5 @@
 """With the generated settings, changes in Go, Rust and C are judged by their single tests."""
 
-import os
 import re
 from typing import NamedTuple
 
@@ -157,7 +156,7 @@ def test_sccache_stores_only_dependencies(project):
         "Cargo.toml": package.format("shop")
         + '[dependencies]\nhelper = "1"\n[profile.dev]\nincremental = false',
         ".cargo/config.toml": 'source.crates-io.replace-with = "own"\nsource.own.directory = "vendor"',
-        "src/lib.rs": "/// ```\n/// assert_eq!(shop::one(), 1);\n/// ```\npub fn one() -> u8 { helper::one() }",
+        "src/lib.rs": "#[test] fn one() { assert_eq!(helper::one(), 1) }",
         "vendor/helper/Cargo.toml": package.format("helper"),
         "vendor/helper/.cargo-checksum.json": '{"files": {}}',
         "vendor/helper/src/lib.rs": "pub fn one() -> u8 { 1 }",

@@ -88,10 +88,10 @@ def init(
 ) -> None:
     """Create `swarm.toml`, which configures the agents that work on this repository.
 
-    Detects how to install dependencies and run tests with uv, Poetry, pip, npm, pnpm, Yarn, Bun, Cargo, Go,
-    CMake, Meson and Make, and whether the remote is on GitHub, Gitea or Forgejo. Uses your CI as evidence,
-    and lists what the check does not cover. An existing file is never overwritten. A repository without
-    commits gets an empty first commit.
+    Detects how to install dependencies and run tests in Python, JavaScript, Go, Rust, C, Java, Ruby and PHP,
+    and whether the remote is on GitHub, Gitea or Forgejo. Uses your CI as evidence, and lists what the check
+    does not cover. An existing file is never overwritten. A repository without commits gets an empty first
+    commit.
 
     \b
     Example:

@@ -15,6 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from tessera.core.documents import lenient
+from tessera.core.names import VERSION
 from tessera.core.system.disk_writes import write_atomically
 from tessera.repository.checks.results import CheckResult
 from tessera.repository.sandbox import allowed_hosts
@@ -70,4 +71,6 @@ def _conditions(workspaces: Workspaces) -> str:
     workspace = replace(workspaces.settings, timeout_seconds=float(workspaces.settings.timeout_seconds))
     check = (landing.check, landing.junit, float(landing.timeout_seconds))
     copied = included_files.digest(repository.checkout, workspace)
-    return hashlib.sha256(msgspec.json.encode((workspace, sandbox, hosts, check, copied))).hexdigest()[:32]
+    # Another release may read more of the results, or turn more caches off.
+    conditions = (workspace, sandbox, hosts, check, copied, VERSION)
+    return hashlib.sha256(msgspec.json.encode(conditions)).hexdigest()[:32]
