@@ -8,7 +8,7 @@ from tessera.core.runtime import real_runtime
 from tessera.repository import config
 from tessera.repository.checks.checker import Checker
 from tessera.repository.git.repository import Repository
-from tessera.repository.workspace.workspaces import Workspaces
+from tessera.repository.workspace.workspaces import Workspaces, temporary_worktree
 
 COMPARISONS = (
     "git diff --name-only origin/main...HEAD",
@@ -81,3 +81,10 @@ def test_an_agents_push_does_not_go_to_the_upstream(project, origin):
 
     assert project.git("--git-dir", str(origin), "rev-parse", "main") == before
     workspaces.release(worktree)
+
+
+def test_a_reviewer_gets_the_remotes_branches(project, origin):
+    workspaces = opened(project, is_sandboxed=False)
+
+    with temporary_worktree(workspaces, project.git("rev-parse", "main"), "review.") as worktree:
+        assert workspaces.launcher(worktree).run("git merge-base origin/main HEAD", timeout=500).ok

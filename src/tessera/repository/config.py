@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Annotated, Final, Literal, NamedTuple
 
 import msgspec
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from tessera.core.documents.decoding_errors import expected
 from tessera.core.documents.toml_documents import parse_toml
@@ -34,6 +34,7 @@ DEFAULT_QUEUE: Final = CODING_QUEUE
 ANSWER_WAIT_SECONDS: Final = 60.0  # how long an agent keeps running while its permission question is open
 _NETWORK_CHOICES: Final = 'Must be "packages", "open", "none" or a list of hosts, such as ["pypi.org"]'
 _BLOCK_NAME: Final = re.compile(r"[a-z0-9][a-z0-9-]{0,39}")
+_SEATBELT_RULE: Final = re.compile(r"\((allow|deny)\s[^\0]*\)")
 _LIKE_A_TOKEN: Final = re.compile(r"gh[opsu]_\w{30}|github_pat_\w{30}|[0-9a-f]{40}")
 
 NonBlank = Annotated[str, Meta(pattern=r"\S")]
@@ -260,6 +261,8 @@ class Sandbox(Struct, frozen=True, forbid_unknown_fields=True):
             Servers without credentials need no entry.
         wrapper: Your own launcher, such as `podman run …`, in place of a backend. An argument with `{read}`
             or `{write}` is repeated for each such path.
+        seatbelt: Further rules for the Seatbelt profile on macOS, such as
+            `'(allow mach-lookup (global-name "com.apple.sysmond"))'`. They override Tessera's own.
     """
 
     enabled: bool = True
@@ -271,10 +274,19 @@ class Sandbox(Struct, frozen=True, forbid_unknown_fields=True):
     wrapper: tuple[str, ...] = ()
     hosts: tuple[NonBlank, ...] = ()
     mcp_servers: tuple[NonBlank, ...] = ()
+    seatbelt: tuple[str, ...] | UnsetType = UNSET  # while it is unset, no digest of the settings has it
 
     def __post_init__(self) -> None:
         for entry in self.listed_hosts:
             hosts.parse(entry)
+        for rule in self.seatbelt_rules:
+            if not _SEATBELT_RULE.fullmatch(rule.strip()):
+                raise ValueError(f"`seatbelt` has an invalid rule {rule!r}: use (allow ...) or (deny ...)")
+
+    @property
+    def seatbelt_rules(self) -> tuple[str, ...]:
+        """The entries of `seatbelt`."""
+        return () if self.seatbelt is UNSET else self.seatbelt
 
     @property
     def listed_hosts(self) -> tuple[str, ...]:

@@ -42,6 +42,7 @@ from tessera.team.setup import agreed_settings, draft, edits, mcp_config
 from tessera.team.started import launching, stalls
 from tessera.team.started.records import Consent, Proposal, Records
 from tessera.team.supervisor import cleanup, locks, supervisor, validation
+from tessera.team.verification import macos_sandbox
 
 _BRANCHES: Final = "landing.branch_per_change"
 _KEPT: Final = f"as you last agreed, because {config.FILE} is missing. To write a new one: tessera init"
@@ -289,6 +290,7 @@ def _prepare(checkout: Checkout, settings: config.TeamConfig, runtime: Runtime) 
         validation.require_programs(settings, warn)
     except InvalidRequest as error:  # the other programs work, and the lead gets an error for this one
         click.echo(f"warning: {error.detail}", err=True)
+    macos_sandbox.require_working(repository, settings, warn)
 
 
 def _opened(records: Records, key_file: str | None) -> AbstractContextManager[Tessera]:

@@ -228,6 +228,7 @@ def _further(team_config: TeamConfig, blocks: list[Agents]) -> Iterator[str]:
         "mcp_servers": sandbox.mcp_servers,
         "read": sandbox.read,
         "write": sandbox.write,
+        "seatbelt": sandbox.seatbelt_rules,
         "wrapper": [shlex.join(sandbox.wrapper)] if sandbox.wrapper else [],
     }
     return (f"{name} {', '.join(dict.fromkeys(values))}" for name, values in by_setting.items() if values)

@@ -120,6 +120,7 @@ def up(
     from tessera.team.supervisor.report import Run
     from tessera.team.supervisor.target_check import Target
     from tessera.team.supervisor.up import ForegroundSupervisor
+    from tessera.team.verification import macos_sandbox
     from tessera.worker.command_handler import store_environment
 
     if tasks is None and (dry_run or apply or sequential or format or encoding or rerun):
@@ -192,6 +193,7 @@ def up(
         env["TESSERA_STORE"] = default_store.link_if_default(checkout, env["TESSERA_STORE"], say)
         repository = Repository(checkout, runtime, team_config.landing, say, team_config.forge)
         console.open_log(repository.clone.state)
+        macos_sandbox.require_working(repository, team_config, say)
         with (
             supervisor.taken_over(checkout.root, env["TESSERA_STORE"], runtime) as lead_tasks,
             options.opened(env["TESSERA_STORE"], _service_key(url, key_file), makes=True) as store,

@@ -98,6 +98,11 @@ class Sandbox:
         )
         raise SandboxUnavailable(problems, works_with_open_network=works)
 
+    @property
+    def can_nest(self) -> bool:
+        """False if a sandboxed program cannot start a sandbox of its own, as Seatbelt forbids."""
+        return sys.platform != "darwin" or bool(self.settings.wrapper)
+
     def hide(self, paths: Iterable[Path]) -> None:
         """Hide `paths`, such as the store's files, from sandboxed processes, even in a readable directory."""
         self.secrets += [path.absolute() for path in paths]
@@ -110,6 +115,7 @@ class Sandbox:
             "writable": settings.write,
             "passed in": settings.env,
             "these MCP servers' credentials": settings.mcp_servers,
+            "these Seatbelt rules, on macOS": settings.seatbelt_rules,
         }
         return [
             *self.backend.describe(),

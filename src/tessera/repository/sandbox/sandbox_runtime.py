@@ -51,6 +51,13 @@ _OMITTED_BWRAP_OPTIONS: Final = ("--new-session", "--die-with-parent", "--")
 SANDBOX_EXEC: Final = "/usr/bin/sandbox-exec"
 _DEVICES: Final = "null|zero|u?random|tty|ptmx|dtracehelper|stdin|stdout|stderr|fd|fd/[0-9]+"
 _TERMINALS: Final = '(regex #"^/dev/ttys")'
+# Chromium registers these for its child processes. Its other services would lead to the user's own browser.
+_CHROMIUM_SERVICES: Final = (
+    r'(global-name-regex #"^(org\.chromium|com\.google|com\.microsoft|com\.github)\.[A-Za-z.]+'
+    r'\.MachPortRendezvousServer\.[0-9]+$")',
+    '(global-name-prefix "org.chromium.crashpad.child_port_handshake.")',
+    '(global-name-prefix "com.google.chrome.for.testing.")',
+)
 # The library has no settings for these rules. Its `allowPty` would expose all of the user's terminals.
 _SEATBELT_RULES: Final = (
     "(allow file-read-metadata (vnode-type SYMLINK))",  # such as /tmp; a link's target has its own rule
@@ -58,7 +65,12 @@ _SEATBELT_RULES: Final = (
     "(allow pseudo-tty)",
     f"(allow file-read-metadata file-ioctl {_TERMINALS})",
     f'(allow file-read* file-write* (require-all {_TERMINALS} (extension "com.apple.sandbox.pty")))',
+    f"(allow mach-register mach-lookup {' '.join(_CHROMIUM_SERVICES)})",
 )
+_FILE_EVENTS: Final = "com.apple.FSEvents"  # without it, watching a directory fails with EMFILE
+# Apple's tools and Chromium ignore TMPDIR, and would use the user's directories in /var/folders. Those stay
+# denied: xcrun's cache there decides which programs the user's own `git` and `cc` run.
+_IN_TEMPORARY: Final = {"xcrun_db": "xcrun_db", "CLANG_MODULE_CACHE_PATH": "clang", "MAC_CHROMIUM_TMPDIR": ""}
 _DNS_SOCKET: Final = "/private/var/run/mDNSResponder"
 _LOCAL_PORTS_WARNING: Final = (
     "Not enforced on macOS: commands can reach your servers on localhost, and others can reach theirs."
@@ -203,7 +215,7 @@ class MacRuntime(Backend):
             allowUnixSockets=[*grants, *([_DNS_SOCKET] if is_open else [])],
             allowLocalBinding=is_lenient,  # this also opens every loopback port
             enableWeakerNetworkIsolation=is_lenient,  # the system's certificate verifier, which fetches URLs
-            allowMachLookup=["com.apple.SystemConfiguration.*"] if is_lenient else [],
+            allowMachLookup=[_FILE_EVENTS, *(["com.apple.SystemConfiguration.*"] if is_lenient else [])],
         )
         addresses = ["*:*"]
         if policy.hosts is not None:
@@ -212,7 +224,8 @@ class MacRuntime(Backend):
             addresses = [f"localhost:{port}" for port in ports]
         protocol = "ip" if is_open else "tcp"
         outbound = (f'(allow network-outbound (remote {protocol} "{address}"))' for address in addresses)
-        profile = "\n".join([profile, *_SEATBELT_RULES, *outbound])
+        profile = "\n".join([profile, *_SEATBELT_RULES, *outbound, *self.settings.seatbelt_rules])
+        env = {**_private_directories(env), **env}
         return Command([SANDBOX_EXEC, "-p", profile, *ENTRY, *argv], deferred(env))
 
     def _wrappers(self, policy: Policy) -> Path:
@@ -255,6 +268,14 @@ class MacRuntime(Backend):
             else self._describe_hosts() + " Commands cannot listen on ports." * self.isolates_ports(),
             *self.warnings(),
         ]
+
+
+def _private_directories(env: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that lead programs on macOS to the directories in `HOME` and `TMPDIR`."""
+    variables = {"CFFIXED_USER_HOME": env["HOME"]} if "HOME" in env else {}
+    if "TMPDIR" in env:
+        variables |= {name: str(Path(env["TMPDIR"], entry)) for name, entry in _IN_TEMPORARY.items()}
+    return variables
 
 
 def find_library(say: Callable[[str], object]) -> Path:
@@ -373,7 +394,8 @@ def _probe(backend: Backend, root: Path) -> str | None:
         cause = f"could not {', '.join(denied)}"
     else:
         return None
-    return (
-        f"it failed the start-up test, in which a sandboxed process {cause}."
-        " Reinstall it, or use a container with `wrapper` under [sandbox]"
+    has_rules = isinstance(backend, MacRuntime) and backend.settings.seatbelt_rules
+    remedy = (
+        "Correct the rules in `seatbelt`" if has_rules else "Reinstall it, or use a container with `wrapper`"
     )
+    return f"it failed the start-up test, in which a sandboxed process {cause}. {remedy} under [sandbox]"

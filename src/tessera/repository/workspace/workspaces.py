@@ -37,6 +37,7 @@ from tessera.repository.sandbox import allowed_hosts, sandbox
 from tessera.repository.sandbox.blocked_hosts import NONE_BLOCKED, BlockedHosts
 from tessera.repository.sandbox.launcher import SandboxLauncher
 from tessera.repository.sandbox.policy import NO_ACCESS, Access
+from tessera.repository.sandbox.read_only import ReadOnlyLauncher
 from tessera.repository.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tessera.repository.workspace import agent_settings, build_directories, included_files, manifests
 from tessera.repository.workspace.build_directories import KeptBuilds
@@ -121,14 +122,18 @@ class Workspaces:
         """The settings of the sandbox in which commands run, or None."""
         return None if self.sandbox is None else self.sandbox.settings
 
-    def launcher(self, worktree: Worktree, access: Access = NO_ACCESS) -> Launcher:
+    def launcher(
+        self, worktree: Worktree, access: Access = NO_ACCESS, *, is_read_only: bool = False
+    ) -> Launcher:
         """Return a launcher for a worktree's commands.
 
-        In a sandbox, the commands can also use the files, variables and hosts listed in `access`.
+        In a sandbox, the commands can also use the files, variables and hosts listed in `access`. With
+        `is_read_only`, the sandbox keeps them from changing the worktree.
         """
         if self.sandbox is None:
             return Launcher(self.repository, self.settings, worktree)
-        return SandboxLauncher(self.repository, self.settings, worktree, self.sandbox, access)
+        kind = ReadOnlyLauncher if is_read_only else SandboxLauncher
+        return kind(self.repository, self.settings, worktree, self.sandbox, access)
 
     def blocked_hosts(self, worktree: Worktree, output: str = "") -> BlockedHosts:
         """Return what the sandbox has blocked in `worktree` since the last call, given a failure's output."""
@@ -441,6 +446,7 @@ def temporary_worktree(
         pid = old.name.removeprefix(prefix).partition(".")[0]
         if old.name.startswith(prefix) and (old.name == name or started(int(pid)) is None):
             _discard(workspaces, old)
+    repository.clone.refresh()  # a reviewer may compare with the remote's branches
     repository.clone.import_commit(commit)
     worktree = repository.worktrees.add(name, commit, is_disposable=is_disposable)
     try:

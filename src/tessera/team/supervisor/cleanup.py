@@ -96,7 +96,9 @@ def _is_unused(store: Tessera, repository: Repository, worktree: Worktree, live:
     if task_id := repository.worktrees.task_of(worktree):
         return store.task(task_id).state in ("done", "dead", "cancelled")
     kind, pid, *_ = *worktree.name.split("."), ""  # a temporary worktree is named KIND.PID
-    if kind in ("models", "opened", "plan", "review") and pid.isdigit():  # it lasts as long as that process
+    if (
+        kind in ("models", "opened", "plan", "probe", "review") and pid.isdigit()
+    ):  # it lasts as long as that process
         return started(int(pid)) is None
     return worktree.name.startswith(listing.WORKTREE) and worktree.name not in live
 

@@ -63,7 +63,8 @@ class AcpProcess:
         with log.open("ab") as stderr, ExitStack() as cleanup:
             try:
                 granted = cleanup.enter_context(access_setup)
-                self._launcher = workspaces.launcher(worktree, granted.access + access + command_access)
+                access += granted.access + command_access
+                self._launcher = workspaces.launcher(worktree, access, is_read_only=program.is_read_only)
                 key_env = codex_key_environment(program, log.parent, user_environment(workspaces))
                 env = {**env, **granted.env, **program.env, **key_env}
                 self._child = self._launcher.start(argv, env=env, stdin=pipe, stdout=pipe, stderr=stderr)

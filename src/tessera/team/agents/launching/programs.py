@@ -34,6 +34,7 @@ _CODEX_STORE: Final = "cli_auth_credentials_store"
 # Makes Codex's adapter log in with the key in the environment.
 _CODEX_LOG_IN: Final = {"DEFAULT_AUTH_REQUEST": '{"methodId": "api-key"}'}
 _CODEX_SETTINGS: Final = "CODEX_CONFIG"  # JSON that the adapter applies to each session
+_CODEX_SANDBOXED_MODES: Final = ("read-only", "workspace-write", "agent")
 _PLUGIN: Final = Path(__file__).with_name("opencode_usage.js")
 _PLUGIN_2: Final = _PLUGIN.with_name("opencode2_usage.js")
 _PASSES_ON_STDERR: Final = {"OPENCODE_PRINT_LOGS": "1", "OPENCODE_LOG_LEVEL": "ERROR"}
@@ -55,6 +56,7 @@ class Program(Struct, frozen=True):
     adapter_files: tuple[str, ...] = ()  # the adapter, and the Node.js that Tessera chose for it
     adapter_advice: str = ""  # follows a start-up error, if the adapter is not the one that Tessera installs
     settings: Settings = {}  # override the program's own for each session
+    is_read_only: bool = False  # Tessera's sandbox enforces that, in place of the program's own
 
 
 def find_program(given: str, say: Callable[[str], object]) -> Program:
@@ -112,13 +114,26 @@ def program_for(choice: Choice, workspaces: Workspaces, say: Callable[[str], obj
             program, env=program_settings.asking_opencode(environ, root, TOOL_SERVER, choice.mode)
         )
     flags = known.model_arguments(choice.model) if known and not known.acp_model_option else ()
+    mode, is_read_only = usable_mode(choice.runs, choice.mode, workspaces)
     return replace(
         program,
         command=(*program.command, *flags),
-        mode=choice.mode or program.mode,
+        mode=mode or program.mode,
+        is_read_only=is_read_only,
         model=choice.model,
         model_is_in_command=bool(flags),
     )
+
+
+def usable_mode(name: str, mode: str | None, workspaces: Workspaces) -> tuple[str | None, bool]:
+    """Return the mode to give the program `name`, and whether Tessera's sandbox must then forbid writing.
+
+    On macOS, no command of Codex would run in a mode that turns its own sandbox on. The mode is then None.
+    """
+    can_nest = workspaces.sandbox is None or workspaces.sandbox.can_nest
+    if can_nest or name != CODEX.name or mode not in _CODEX_SANDBOXED_MODES:
+        return mode, False
+    return None, mode == "read-only"
 
 
 def install_adapter(adapter: Adapter, say: Callable[[str], object]) -> tuple[str, ...]:

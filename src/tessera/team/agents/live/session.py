@@ -30,6 +30,7 @@ from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, SetupFailed
 from tessera.team.agents.agent_tools import ToolSocket
 from tessera.team.agents.handler import Settings
 from tessera.team.agents.launching.program_access import program_access, user_environment
+from tessera.team.agents.launching.programs import usable_mode
 from tessera.team.agents.live import launch, listing
 from tessera.team.agents.live.activity import Activity, Event
 from tessera.team.agents.live.inbox import Inbox
@@ -101,6 +102,7 @@ class LiveSession:
         is_sandboxed = settings.workspaces.sandbox is not None
         self.terminal = Terminal(self.scratch, settings.runtime, is_sandboxed=is_sandboxed)
         self.tools = ToolSocket(self.scratch)
+        mode, self._is_read_only = usable_mode(self.program, spec.agents.mode, settings.workspaces)
         self._options = LaunchOptions(
             checkout=repository.checkout,
             scratch=self.scratch,
@@ -110,7 +112,7 @@ class LiveSession:
             tools=self.tools.command,
             environ=user_environment(settings.workspaces),
             allow=spec.agents.allow,
-            mode=spec.agents.mode,
+            mode=mode,
             model=spec.agents.model,
             is_sandboxed=is_sandboxed,
         )
@@ -247,7 +249,8 @@ class LiveSession:
             program_access(settings.workspaces, self.worktree, self.program, model=options.model)
         )
         access = launch.MODULE_ACCESS + Access(read=(self.scratch,), write=(options.output,))
-        launcher = settings.workspaces.launcher(self.worktree, granted.access + self.tools.access + access)
+        access += granted.access + self.tools.access
+        launcher = settings.workspaces.launcher(self.worktree, access, is_read_only=self._is_read_only)
         (program, *arguments), program_env = COMMANDS[self.program](options)
         env = {**env, **granted.env, **program_env, **self.tools.environment(launcher, settings.store_env)}
         argv = [shutil.which(program) or program, *arguments]
