@@ -2,6 +2,7 @@
 
 import os
 import pwd
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -57,7 +58,8 @@ def internet(tmp_path, monkeypatch):
             monkeypatch.setenv(name, server.env[name])
         store = tmp_path / "trust/store"
         store.parent.mkdir()
-        trust = ["keytool", "-importcert", "-noprompt", "-storepass", "public", "-keystore", store]
+        keytool = Path(shutil.which("java")).resolve().with_name("keytool")
+        trust = [keytool, "-importcert", "-noprompt", "-storepass", "public", "-keystore", store]
         subprocess.run([*trust, "-file", server.env["SSL_CERT_FILE"]], check=True, capture_output=True)
         server.trust = f"-Djavax.net.ssl.trustStore={store} -Djavax.net.ssl.trustStorePassword=public"
         yield server
