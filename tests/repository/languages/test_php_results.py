@@ -141,6 +141,7 @@ def test_known_failures_hide_no_other_error(project, body, options, name):
     result = project.run(f"phpunit {options}", [*FAILING, f"{OTHER}::Shop\\OtherTest::testIt"])
 
     assert result.code
+    assert not result.unreadable
     if name:
         hook = f"{OTHER}::Shop\\OtherTest::{name}"
         assert statuses(result)[hook] == "failed"

@@ -28,7 +28,7 @@ UNLOCKED = "(bundle install --local 2> /dev/null || bundle install)"
 SETTINGS = {"phpunit.xml.dist": '<phpunit bootstrap="a.php"><testsuite/></phpunit>'}
 PHP_TEST = {"tests/ATest.php": "", ".gitignore": ".phpunit.result.cache"}
 INSTALL = "composer install --no-interaction --no-progress"
-DUMP = "composer dump-autoload --no-interaction"
+DUMP = "composer dump-autoload --dev --no-interaction"
 
 
 def composer(version="*", requires=(), **settings):
@@ -140,7 +140,9 @@ def test_the_commands_follow_the_project(project, files, setup, check):
     detected = detect(checkout_with(project, files))
 
     assert (detected.setup, detected.check) == (setup, check)
-    assert [gap for gap in detected.not_covered(detected.tests) if "Gemfile" not in gap] == []
+    is_unmanaged = files.keys() & {"Gemfile", "composer.json"} and "install" not in (setup or "")
+    gaps = detected.not_covered(detected.tests)
+    assert ["(the installed" in gap for gap in gaps] == ([True] if is_unmanaged else [])
 
 
 def test_only_the_hosts_of_downloads_are_allowed(project):

@@ -29,6 +29,7 @@ _NOT_LOADED: Final = re.compile(
     r"|infection|phpbench|phpmd|security-advisories)"
 )
 _OBSERVERS: Final = ("prepend.php", "phpunit.php", "phpunit_events.php", "phpunit_listener.php")
+_INSTALLED: Final = "the requirements in composer.json (the installed PHPUnit is used)"
 _SCAN: Final = "PHP_INI_SCAN_DIR"
 _SYNTAX: Final = Syntax(
     files=r"Test\.php$",
@@ -63,14 +64,16 @@ def _detect(directory: Directory) -> Toolchain | None:
     if manifest == "composer.json" and not _needs_only_phpunit(directory, package):
         return _with_composer(directory, package)
     autoloads = manifest == "composer.json" and shutil.which("composer") is not None
+    autoloader = ["composer dump-autoload --dev --no-interaction"] if autoloads else []
     check = _test_command(directory, "phpunit", "vendor/autoload.php" if autoloads else None)
     return Toolchain(
         name="PHPUnit",
         program="phpunit",
         manifest=manifest,
-        setup=(*["composer dump-autoload --no-interaction"] * autoloads, *_result_cache(directory)),
+        setup=(*autoloader, *_result_cache(directory)),
         check=check,
         test_commands=("phpunit",),
+        gaps=(_INSTALLED,) if manifest == "composer.json" else (),
         has_tests=bool(check),
     )
 

@@ -19,6 +19,7 @@ from tessera.repository.runners.wrappers import Addition
 
 QUERY_SECONDS_MAX: Final = 30
 _BUNDLER: Final = "Bundler"
+_INSTALLED: Final = "the requirements in the Gemfile (the installed gems are used)"
 _SPEC: Final = r"spec/(.*/)?[^/]*_spec\.rb"
 _TEST: Final = r"test/(.*/)?(test_(?!helper\.rb)[^/]*|[^/]*_test)\.rb"
 _DECLARES: Final = r"Gemfile(\.lock)?|[^/]+\.gemspec"
@@ -66,7 +67,7 @@ def _detect(directory: Directory) -> Toolchain | None:
         manifest=directory.first(".rspec", "Rakefile") or tests[0],
         check=check,
         test_commands=("rspec", "rake test", "ruby"),
-        gaps=("the versions in the Gemfile (the installed gems are used)",) * ("Gemfile" in directory.files),
+        gaps=(_INSTALLED,) if "Gemfile" in directory.files else (),
     )
 
 

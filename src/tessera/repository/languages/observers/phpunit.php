@@ -12,6 +12,7 @@ namespace TesseraObserver {
     final class Recording
     {
         private const ERROR_BYTES_MAX = 2000;
+        private const FATAL_ERRORS = E_ERROR | E_PARSE | E_COMPILE_ERROR;
         private $root;
         private $excused;
         private $directory;
@@ -26,6 +27,12 @@ namespace TesseraObserver {
             is_dir(__DIR__ . '/results') || @mkdir(__DIR__ . '/results');
             $name = sprintf('%.0f-%d-phpunit', microtime(true) * 1e9, getmypid());
             $this->file = fopen(__DIR__ . "/results/$name", 'ab');
+            register_shutdown_function(function (): void {
+                // A fatal error, such as one in a test's syntax, explains itself and fails the run.
+                if ((error_get_last()['type'] ?? 0) & self::FATAL_ERRORS) {
+                    $this->finish(true);
+                }
+            });
         }
 
         /** Records a test or a hook of a class. Returns true if it has failed, as it was known to. */

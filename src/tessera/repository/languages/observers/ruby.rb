@@ -125,6 +125,8 @@ module TesseraObserver
     end
   end
 
+  @is_running = false
+
   class << self
     def settings
       @settings ||= Json.parse(File.read(File.join(HERE, "settings.json")))
