@@ -83,22 +83,22 @@ def run_in_new_worktree(project, internet, name, command, hosts=()):
 
 
 @pytest.mark.external
-@pytest.mark.parametrize("backend", ["bubblewrap", "landlock"])
-def test_java_writes_to_its_home_and_temporary_directories(project, backend):
+@pytest.mark.parametrize(("backend", "read"), [("bubblewrap", ()), ("bubblewrap", ("/",)), ("landlock", ())])
+def test_java_writes_to_its_home_and_temporary_directories(project, backend, read):
     source = """class Main { public static void main(String[] words) throws Exception {
         java.io.File.createTempFile("any", null);
         new java.io.File(System.getProperty("user.home"), "written").createNewFile();
     } }"""
     project.commit("Main.java", source)
     repository = Repository(project.path, real_runtime())
-    sandbox = Sandbox.open(config.Sandbox(backend=backend, network="open"), print)
+    sandbox = Sandbox.open(config.Sandbox(backend=backend, network="open", read=read), print)
     worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]
     launcher = Workspaces(repository, config.Workspace(), print, sandbox).launcher(worktree)
 
     result = launcher.run("java Main.java && ls ~/written", timeout=500)
 
     assert result.ok, result.output
-    assert ("Picked up" in result.output) == (backend == "landlock")
+    assert ("Picked up" in result.output) == (backend == "landlock" or bool(read))
 
 
 @pytest.mark.external
@@ -121,7 +121,7 @@ def test_the_user_database_has_a_user_from_another_source(tmp_path, monkeypatch)
 
     mounts = user_database.mounts(tmp_path, Path("/private home"), etc)
 
-    own = f"user{os.getuid()}:x:{os.getuid()}:{os.getgid()}::/private home:/bin/sh"
+    own = f"user{os.getuid()}:x:{os.getuid()}:{os.getgid()}:user{os.getuid()}:/private home:/bin/sh"
     assert {mount.place.name: mount.source.read_text() for mount in mounts} == {
         "passwd": f"{own}\ndaemon:x:1:1::/:/bin/false\n",
         "nsswitch.conf": "passwd: files sss files\nhosts: dns\n",
@@ -140,15 +140,15 @@ def test_maven_downloads_from_the_users_mirror_once_and_without_the_login(projec
 
 
 @pytest.mark.external
-@pytest.mark.parametrize("granted", ["~/.m2/settings.xml", "~/.m2"])
-def test_granted_maven_settings_keep_their_login_and_get_the_proxy(project, home, granted):
+@pytest.mark.parametrize(("granted", "password"), [("~/.m2/settings.xml", "a-dummy-secret"), ("~/.m2", None)])
+def test_maven_gets_the_proxy_and_only_a_granted_login(project, home, granted, password):
     (home / package_settings.MAVEN).write_text(SETTINGS)
     workspaces, worktree = prepared(project, {"read": (granted,)})
 
     output = workspaces.launcher(worktree).run("cat ~/.m2/settings.xml", timeout=500).output
 
     settings = package_settings.parse_xml(output)
-    assert settings.findtext("servers/server/password") == "a-dummy-secret"
+    assert settings.findtext("servers/server/password") == password
     assert [host.text for host in settings.iterfind("proxies/proxy/host")] == ["127.0.0.1"]
     assert (home / package_settings.MAVEN).read_text() == SETTINGS
 

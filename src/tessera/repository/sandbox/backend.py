@@ -64,7 +64,7 @@ class Backend(ABC):
         """Return True if sandboxed processes cannot connect to this machine's unlisted loopback ports."""
         return self.settings.network != "open"
 
-    def has_standard_directories(self) -> bool:
+    def has_standard_directories(self, policy: Policy) -> bool:
         """Return True if commands can write to /tmp, and a mount can replace the user database."""
         return False
 

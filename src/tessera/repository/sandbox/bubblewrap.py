@@ -122,9 +122,9 @@ class Bubblewrap(Backend):
             self._describe_network(),
         ]
 
-    def has_standard_directories(self) -> bool:
-        """Return True, unless a subclass chooses the mounts."""
-        return self.name == Bubblewrap.name
+    def has_standard_directories(self, policy: Policy) -> bool:
+        """Return True, unless a subclass chooses the mounts, or the machine's /tmp covers the private one."""
+        return self.name == Bubblewrap.name and policy.mode_of(Path("/tmp")) is not Mode.READ  # noqa: S108
 
     def temporary_directory(self, policy: Policy) -> Path:
         """Return the path at which a sandboxed process sees its temporary directory, usually `/var/tmp`.

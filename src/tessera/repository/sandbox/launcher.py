@@ -78,11 +78,8 @@ class SandboxLauncher(Launcher):
         defaults = {"TMPDIR": temporary, "TMPPREFIX": f"{temporary}/zsh", "CLAUDE_CODE_TMPDIR": temporary}
         complete = {**defaults, **complete}
         complete[home.PATH_COPY] = complete.get("PATH", "")
-        users = (
-            user_database.mounts(self.worktree.private, self.home)
-            if backend.has_standard_directories()
-            else []
-        )
+        is_standard = backend.has_standard_directories(allowed)
+        users = user_database.mounts(self.worktree.private, self.home) if is_standard else []
         if not users:
             complete |= java.directory_variables(complete, self.home, temporary)
         allowed = replace(allowed, mounts=(*allowed.mounts, *users))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -40,11 +41,12 @@ def _users(original: bytes, home: Path) -> bytes:
     """Return the lines of `original`, after a new one for this user."""
     import pwd  # Windows lacks it
 
-    try:
+    name = f"user{os.getuid()}"  # a container can be started with a user who has no entry
+    shell = "/bin/sh"
+    with suppress(KeyError):
         user = pwd.getpwuid(os.getuid())
-        name, full_name, shell = user.pw_name, user.pw_gecos, user.pw_shell
-    except KeyError:  # as in a container that was started with a numeric user
-        name, full_name, shell = f"user{os.getuid()}", "", "/bin/sh"
-    own = os.fsencode(f"{name}:x:{os.getuid()}:{os.getgid()}:{full_name.replace(':', ' ')}:{home}:{shell}")
+        name = user.pw_name
+        shell = user.pw_shell
+    own = os.fsencode(f"{name}:x:{os.getuid()}:{os.getgid()}:{name}:{home}:{shell}")
     others = [line for line in original.splitlines() if not line.startswith(os.fsencode(f"{name}:"))]
     return b"\n".join([own, *others, b""])
