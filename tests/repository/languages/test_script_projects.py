@@ -145,6 +145,13 @@ def test_the_commands_follow_the_project(project, files, setup, check):
     assert ["(the installed" in gap for gap in gaps] == ([True] if is_unmanaged else [])
 
 
+def test_what_only_ci_runs_is_a_gap(project):
+    others = ["bundle exec rspec --tag $TAG", "bundle exec rubocop", "vendor/bin/phpunit --group $GROUP"]
+    detected = detect(checkout_with(project, LOCKED | SPEC | PHP_LOCKED | workflow(*others)))
+
+    assert detected.not_covered(detected.tests) == others
+
+
 def test_only_the_hosts_of_downloads_are_allowed(project):
     package = {"homepage": "https://home.test", "repositories": [{"url": "https://php.test"}]}
     files = {

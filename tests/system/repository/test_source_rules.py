@@ -56,6 +56,7 @@ BANNED = {
         "inputs/display.py",
         "inputs/traits.py",
         "observers/sitecustomize.py",  # runs in the user's Python, without Tessera
+        "runners/wrappers.py",  # names its files as the observers do
     ),
     r"^\s*import apsw": (
         "connection.py",

@@ -18,6 +18,8 @@ from typing import Final, NamedTuple
 
 from tessera.landing.gates.findings import Change, Finding, Rule
 from tessera.landing.gates.patterns import PROGRAM, SYNTAXES, TEST_FILES
+from tessera.repository.languages.registry import LANGUAGES
+from tessera.repository.languages.syntax import BLOCK, WHOLE
 
 # Patterns for shell commands and Makefiles
 _WORD: Final = r"[\w./*-]+(?::[\w*-]+)*"
@@ -46,31 +48,9 @@ Part = tuple[str, str, str]  # a path, the name of a target, variable or script 
 WORKFLOWS: Final = (
     r"\.(github|gitea|forgejo)/(workflows|actions)/.*\.ya?ml|\.circleci/config\.yml|Jenkinsfile"
 )
-_ALL: Final = r".+"
-_BLOCK: Final = r".*(?:\n\1[ \t)\]].*)*"  # the rest of a line, and the lines indented deeper than group 1
-_SECTION: Final = r".*(?:\n(?!\[).*)*"
-_TEAM: Final = rf"^()(?:landing\.)?(?:check|gates) *={_BLOCK}"
+_TEAM: Final = rf"^()(?:landing\.)?(?:check|gates) *={BLOCK}"
 # File names, and the parts of those files that configure a check. The rest, such as dependencies, is code.
-_SETTINGS: Final = {
-    r"pyproject\.toml|setup\.cfg": (
-        rf"^\[+(?:tool[.:])?(?:pytest|tox|coverage|ruff|mypy|pyright|flake8|pylint){_SECTION}"
-    ),
-    r"(tox|\.?pytest)\.(ini|toml)|\.coveragerc|(noxfile|sitecustomize)\.py|Rakefile|maven\.config|\.npmrc"
-    r"|(jest|vitest|karma|ava|playwright)\.(conf|config|workspace)\.\w+|\.mocharc.*|mocha\.opts"
-    r"|\.(nyc|c8)rc.*|\.rspec|nextest\.toml|CTestCustom\..*|phpunit\.xml.*|pyrightconfig\.json"
-    r"|\.?(eslint|ruff|mypy|flake8|pylint|golangci|rubocop|clippy|biome|tsconfig)(rc|ignore)?"
-    r"(\.(?!py|md)[\w.]+)?": _ALL,
-    r"package\.json": rf'^([ \t]*).*"(?:jest|mocha|ava|nyc|c8|eslintConfig)": *\{{{_BLOCK}',
-    r"vite\.config\.\w+": rf"^([ \t]*).*\btest:{_BLOCK}",
-    r"Cargo\.toml|\.cargo/config(\.toml)?": (
-        rf"^(?:test|doctest|autotests|runner) *=.*|^default-members[^\]]*|^\[+(?:test|lints)\b{_SECTION}"
-    ),
-    r"pom\.xml": (
-        r"(?:skipTests|skipITs|maven\.test\.|testFailureIgnore).*|(?:surefire|failsafe)-plugin[\s\S]*?</plugin>"
-    ),
-    r".*\.gradle(\.kts)?": rf"^([ \t]*)(?:test\b|tasks\..*\b[Tt]est\b|ignoreFailures){_BLOCK}",
-    r"CMakeLists\.txt": r"(?i:\b(?:add_test|set_tests_properties) *\([^)]*)",
-}
+_SETTINGS: Final = {name: part for language in LANGUAGES for name, part in language.settings.items()}
 # Comments that switch off a linter or type checker: for a whole file, and for one place
 _SUPPRESSES_FILE: Final = (
     r"# *(?:(?:ruff|flake8): *noqa *$|mypy: *ignore-errors|pylint: *skip-file)|// *@ts-nocheck"
@@ -134,7 +114,7 @@ def findings_in(changes: Sequence[Change], *, ci: bool, has_failed: bool) -> Ite
         is_workflow = ci and re.fullmatch(WORKFLOWS, path)
         parts: Counter[str] = Counter()
         if re.search(r"(^|/)swarm\.toml$", path) or (is_workflow and has_failed):
-            pattern = _ALL if is_workflow else _TEAM
+            pattern = WHOLE if is_workflow else _TEAM
             parts = _lost(pattern, before, after) + _lost(pattern, after, before)
         if is_workflow and re.search(_CI_STEP, before, re.M):
             parts += _lost(_CI_STEP, before, after) + _lost(_CI_BYPASS, after, before)

@@ -44,6 +44,7 @@ _VERIFIES: Final = re.compile(
     r"test|lint|check(?!out)|\b(mypy|pyright|ruff|flake8|black|isort|format|fmt|prettier|clippy|vet|tsc|types"
     r"|[tn]ox|pre-commit|e2e|valgrind|verify)\b"
 )
+_KNOWN_CHECKS: Final = "|".join(f"{language.ci.tests}|{language.ci.linters}" for language in LANGUAGES)
 
 
 def read_jobs(root: Directory, project: Directory | None = None) -> Iterator[Job]:
@@ -186,7 +187,8 @@ def _left_out(covered: Collection[str], jobs: Sequence[Job]) -> Iterator[str]:
         for step in job.steps:
             command = step.canonical
             is_covered = command in covered or (uses_cmake and re.match(r"cmake|make test$", command))
-            if _VERIFIES.search(command) and not HOUSEKEEPING.search(command) and not is_covered:
+            verifies = _VERIFIES.search(command) or re.match(_KNOWN_CHECKS, command)
+            if verifies and not HOUSEKEEPING.search(command) and not is_covered:
                 yield step.command
 
 

@@ -35,7 +35,9 @@ class CI:
     """How a language's commands look in CI."""
 
     tests: str = NOTHING  # the start of a canonical command that runs tests
+    linters: str = NOTHING  # the same for other commands that verify the code, unless `ci.py` knows the word
     # Patterns with replacements. They make a command canonical, by removing what changes no test's result.
+    # They apply to the commands of every language. `-v`, `-q` and `--verbose` are always removed.
     spellings: Sequence[tuple[str, str | Callable[[re.Match[str]], str]]] = ()
     rewrites: Sequence[tuple[str, str]] = ()  # the same for whole scripts, to remove what only CI can expand
     actions: Mapping[str, str] = field(default_factory=dict)  # their commands, with `{input}` for each input
@@ -114,10 +116,10 @@ def _unchanged(toolchain: Toolchain, _: object) -> Toolchain:
 class Language:
     """Everything that Tessera knows about one language."""
 
-    name: str
+    name: str  # as in "the Go project in api"
     manifests: str  # the whole name of a file that marks a project's directory
     sources: str  # found in the path of a source file
-    programs: str  # the words with which a command uses the language's tools
+    programs: str  # the words that show that a recipe, a hook or a CI step uses the language's tools
 
     # Setting a project up
     detect: Callable[[Directory], Toolchain | None] = lambda _: None  # must not run the project's code
@@ -125,6 +127,7 @@ class Language:
     only_builds: str = NOTHING  # the start of a command that compiles, but runs no test
     ci: CI = CI()
     hosts: Hosts = Hosts()
+    # Separates what only installs dependencies, which agents then reuse.
     split_setup: Callable[[Toolchain], SetupCommands] = lambda toolchain: SetupCommands((), toolchain.setup)
 
     # Several projects in one repository
@@ -141,10 +144,15 @@ class Language:
 
     # The results of single tests. Reports are read only if none of the wrappers has recorded any.
     wrappers: Mapping[str, Wrapper] = field(default_factory=dict)  # by the name of the program
+    # For a runner that loads a file of Tessera's. It is called for each of the check's commands.
     observe: Callable[[Observed], Observer] = lambda _: Observer()
     reports: Sequence[Report] = ()
-    syntaxes: Sequence[Syntax] = ()
     tests_are_functions: bool = False  # so what follows the function's name in a result is one of its cases
+
+    # For the gates, which look for weakened tests
+    syntaxes: Sequence[Syntax] = ()
+    # Patterns for the names of files, and for the parts of those files that configure tests or linters
+    settings: Mapping[str, str] = field(default_factory=dict)
 
     def follow_ci(self, toolchain: Toolchain, directory: Directory, jobs: Sequence[Job]) -> Toolchain:
         """Return `toolchain` with the commands that the CI `jobs` use in its directory."""

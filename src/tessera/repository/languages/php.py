@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from tessera.agent_programs.record import table
 from tessera.repository.languages.jobs import Job
 from tessera.repository.languages.language import CI, Hosts, Language, Observed, Observer, observer_file
-from tessera.repository.languages.syntax import RETURNS, STRING, Syntax
+from tessera.repository.languages.syntax import RETURNS, STRING, WHOLE, Syntax
 from tessera.repository.languages.toolchain import Directory, Toolchain
 from tessera.repository.runners.wrappers import Addition
 
@@ -189,7 +189,12 @@ LANGUAGE: Final = Language(
     sources=r"\.php$",
     programs="composer|php|phpunit|pest",
     detect=_detect,
-    ci=CI(tests=_CI.tests, spellings=_CI.spellings, follow=_follow),
+    ci=CI(
+        tests=_CI.tests,
+        linters=r"\S*\b(phpstan|psalm|phpcs|php-cs-fixer)\b",
+        spellings=_CI.spellings,
+        follow=_follow,
+    ),
     hosts=Hosts(
         registries={"composer.json": ["repo.packagist.org"]},
         downloads={"composer.lock": r'"(?:dist|source)":\s*\{[^}]*'},
@@ -198,4 +203,5 @@ LANGUAGE: Final = Language(
     observe=_observe,
     syntaxes=[_SYNTAX],
     tests_are_functions=True,
+    settings={r"phpunit\.(xml.*|dist\.xml)": WHOLE},
 )

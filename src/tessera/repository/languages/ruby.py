@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from tessera.repository.languages.jobs import Job
 from tessera.repository.languages.language import CI, Hosts, Language, Observed, Observer, observer_file
-from tessera.repository.languages.syntax import STRING, Syntax
+from tessera.repository.languages.syntax import STRING, WHOLE, Syntax
 from tessera.repository.languages.toolchain import Directory, Toolchain
 from tessera.repository.runners.wrappers import Addition
 
@@ -181,11 +181,17 @@ LANGUAGE: Final = Language(
     sources=r"\.rb$",
     programs="bundle|rake|rspec|rails|ruby",
     detect=_detect,
-    ci=CI(tests=_CI.tests, spellings=_CI.spellings, follow=_follow),
+    ci=CI(
+        tests=_CI.tests,
+        linters=r"(bundle exec )?(rubocop|standardrb)\b|rake$",
+        spellings=_CI.spellings,
+        follow=_follow,
+    ),
     hosts=Hosts(
         registries={"Gemfile": ["rubygems.org", "index.rubygems.org"]},
         downloads={"Gemfile": r"(?m)^[ \t]*source\b[^#\n]*", "Gemfile.lock": "remote: .*"},
     ),
     observe=_observe,
     syntaxes=[_SYNTAX],
+    settings={r"Rakefile|\.rspec|\.?rubocop(\.(?!py|md)[\w.]+)?": WHOLE},
 )

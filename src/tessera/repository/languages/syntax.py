@@ -15,6 +15,10 @@ SLASHES: Final = r"//(?!go:build| \+build).*|(?<![^\s;{])/\*[\s\S]*?\*/"
 RETURNS: Final = r"\A[^{]*\{\s*(?:return(?: Ok\(\(\)\))?[;\n]|\})"  # before the test does anything
 # A test's body is indented deeper than its first line, except for brackets.
 _BODY: Final = r".*(?:\n+[ \t]{%d}(?:[ \t)\]{}]|end\b).*)*\n?"
+# Parts of a file of settings
+WHOLE: Final = r".+"
+BLOCK: Final = r".*(?:\n\1[ \t)\]].*)*"  # the rest of a line, and the lines indented deeper than group 1
+SECTION: Final = r".*(?:\n(?!\[).*)*"  # of TOML or INI
 
 
 class Syntax(NamedTuple):

@@ -61,7 +61,7 @@ class Outcome(NamedTuple):
 
     code: int
     tests: list[Test] | None  # None if it has not reported any, as after a usage error
-    only_tests_failed: bool = False  # nothing but the failures in `tests` explains `code`
+    only_tests_failed: bool = False  # nothing but failed `tests` explains `code`, so it may become 0
     has_continued: bool = False  # it was told to continue past failed tests, and did
 
 

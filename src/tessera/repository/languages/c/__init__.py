@@ -14,7 +14,7 @@ from tessera.repository.languages.c import results
 from tessera.repository.languages.check_run import CheckRun
 from tessera.repository.languages.jobs import Job, build_options
 from tessera.repository.languages.language import CI, Language, Report
-from tessera.repository.languages.syntax import SLASHES, Syntax
+from tessera.repository.languages.syntax import SLASHES, WHOLE, Syntax
 from tessera.repository.languages.toolchain import Directory, Toolchain
 from tessera.repository.runners.wrappers import Wrapper
 
@@ -179,4 +179,9 @@ LANGUAGE: Final = Language(
         Report(["meson.build"], _in_build("meson-logs/testlog.json"), results.parse_meson_log),
     ],
     syntaxes=[_SOURCE_SYNTAX, _CMAKE_SYNTAX],
+    settings={
+        r"CMakeLists\.txt": r"(?i:\b(?:add_test|set_tests_properties) *\([^)]*)",
+        r"CTestCustom\..*": WHOLE,
+        r"meson\.build": r"^[ \t]*(?:test|add_test_setup) *\((?:[^()]|\([^()]*\))*",
+    },
 )

@@ -19,7 +19,7 @@ from tessera.repository.languages.check_run import CheckRun
 from tessera.repository.languages.go.results import go_test
 from tessera.repository.languages.jobs import Job
 from tessera.repository.languages.language import CI, Hosts, Language
-from tessera.repository.languages.syntax import RETURNS, SLASHES, Syntax
+from tessera.repository.languages.syntax import RETURNS, SLASHES, WHOLE, Syntax
 from tessera.repository.languages.toolchain import Directory, Toolchain, matches
 from tessera.repository.runners.wrappers import Wrapper
 
@@ -127,4 +127,5 @@ LANGUAGE: Final = Language(
     wrappers={"go": Wrapper(go_test, ("test",))},
     syntaxes=[_SYNTAX],
     tests_are_functions=True,
+    settings={r"\.?golangci\.(ya?ml|toml|json)": WHOLE},
 )

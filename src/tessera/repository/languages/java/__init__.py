@@ -8,7 +8,7 @@ from tessera.repository.languages.check_run import CheckRun
 from tessera.repository.languages.java import gradle, local_repository, maven, projects, start_scripts
 from tessera.repository.languages.java.results import read_report
 from tessera.repository.languages.language import Language, Report
-from tessera.repository.languages.syntax import RETURNS, SLASHES, Syntax
+from tessera.repository.languages.syntax import BLOCK, RETURNS, SLASHES, WHOLE, Syntax
 from tessera.repository.runners.wrappers import Wrapper
 
 _SYNTAX: Final = Syntax(
@@ -47,4 +47,12 @@ LANGUAGE: Final = Language(
     ],
     syntaxes=[_SYNTAX],
     tests_are_functions=True,
+    settings={
+        r"pom\.xml": (
+            r"(?:skipTests|skipITs|maven\.test\.|testFailureIgnore).*"
+            r"|(?:surefire|failsafe)-plugin[\s\S]*?</plugin>"
+        ),
+        r"maven\.config": WHOLE,
+        r".*\.gradle(\.kts)?": rf"^([ \t]*)(?:test\b|tasks\..*\b[Tt]est\b|ignoreFailures){BLOCK}",
+    },
 )

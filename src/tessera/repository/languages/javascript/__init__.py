@@ -9,7 +9,7 @@ from typing import Final
 from tessera.repository.languages.check_run import CheckRun
 from tessera.repository.languages.javascript import ci, projects
 from tessera.repository.languages.language import Hosts, Language, Observed, Observer, observer_file
-from tessera.repository.languages.syntax import RETURNS, SLASHES, STRING, Syntax
+from tessera.repository.languages.syntax import BLOCK, RETURNS, SLASHES, STRING, WHOLE, Syntax
 from tessera.repository.runners.wrappers import Addition
 
 _TASK_RUNNERS: Final = {"NX_SKIP_NX_CACHE": "true", "TURBO_FORCE": "true"}
@@ -73,4 +73,10 @@ LANGUAGE: Final = Language(
     isolate=_isolate,
     observe=_observe,
     syntaxes=[_SYNTAX],
+    settings={
+        r"(jest|vitest|karma|ava|playwright)\.(conf|config|workspace)\.\w+|\.mocharc.*|mocha\.opts": WHOLE,
+        r"\.npmrc|\.(nyc|c8)rc.*|\.?(eslint|biome|tsconfig)(rc|ignore)?(\.(?!py|md)[\w.]+)?": WHOLE,
+        r"package\.json": rf'^([ \t]*).*"(?:jest|mocha|ava|nyc|c8|eslintConfig)": *\{{{BLOCK}',
+        r"vite\.config\.\w+": rf"^([ \t]*).*\btest:{BLOCK}",
+    },
 )

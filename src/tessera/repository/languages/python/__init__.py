@@ -7,7 +7,7 @@ from typing import Final
 
 from tessera.repository.languages.language import Hosts, Language, Observed, Observer, observer_file
 from tessera.repository.languages.python import caches, ci, projects
-from tessera.repository.languages.syntax import Syntax
+from tessera.repository.languages.syntax import SECTION, WHOLE, Syntax
 from tessera.repository.runners.wrappers import Addition
 
 PYPI: Final = ("pypi.org", "files.pythonhosted.org")
@@ -66,4 +66,11 @@ LANGUAGE: Final = Language(
     observe=_observe,
     syntaxes=[_SYNTAX],
     tests_are_functions=True,
+    settings={
+        r"pyproject\.toml|setup\.cfg": (
+            rf"^\[+(?:tool[.:])?(?:pytest|tox|coverage|ruff|mypy|pyright|flake8|pylint){SECTION}"
+        ),
+        r"(tox|\.?pytest)\.(ini|toml)|\.coveragerc|(noxfile|sitecustomize)\.py|pyrightconfig\.json": WHOLE,
+        r"\.?(ruff|mypy|flake8|pylint)(rc|ignore)?(\.(?!py|md)[\w.]+)?": WHOLE,
+    },
 )

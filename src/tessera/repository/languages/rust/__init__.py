@@ -15,7 +15,7 @@ from tessera.repository.languages.check_run import CheckRun
 from tessera.repository.languages.jobs import Job
 from tessera.repository.languages.language import CI, Hosts, Language, observer_file
 from tessera.repository.languages.rust.results import cargo
-from tessera.repository.languages.syntax import RETURNS, SLASHES, Syntax
+from tessera.repository.languages.syntax import RETURNS, SECTION, SLASHES, WHOLE, Syntax
 from tessera.repository.languages.toolchain import Directory, Toolchain, strings
 from tessera.repository.runners.wrappers import Wrapper
 
@@ -124,4 +124,10 @@ LANGUAGE: Final = Language(
     wrappers={"cargo": Wrapper(cargo, ("t", "test", "nextest"))},
     syntaxes=[_SYNTAX],
     tests_are_functions=True,
+    settings={
+        r"Cargo\.toml|\.cargo/config(\.toml)?": (
+            rf"^(?:test|doctest|autotests|runner) *=.*|^default-members[^\]]*|^\[+(?:test|lints)\b{SECTION}"
+        ),
+        r"nextest\.toml|\.?clippy\.toml": WHOLE,
+    },
 )
