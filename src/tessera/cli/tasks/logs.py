@@ -44,12 +44,12 @@ POLLS_PER_REASON: Final = 5  # finding out why a task waits takes three more req
 def logs(
     store: Tessera, emit: Any, task_id: str, follow: bool, is_complete: bool, no_transcript: bool
 ) -> None:
-    """Show a task's attempts, transcript and result.
+    """Show a task's attempts, errors and result.
 
-    The output also includes workers, errors, steps, notes, questions and the latest progress, oldest first. A
-    retry with `tessera retry` replaces a task with a new one, so the history covers the original task and all
-    its replacements. For a coding agent's task, it also covers the attempts to merge the branch and any
-    changes that the agent was asked to make.
+    The output also includes workers, transcripts, steps, notes, questions and the latest progress, oldest
+    first. A retry with `tessera retry` replaces a task with a new one, so the history covers the original
+    task and all its replacements. For a coding agent's task, it also covers the attempts to merge the branch
+    and any changes that the agent was asked to make.
 
     The command also reports why a queued task does not start.
 
