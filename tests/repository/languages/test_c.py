@@ -41,6 +41,7 @@ def test_ctest(tmp_path):
 
     assert statuses(project.run("make -C build test")) == expected
     assert "failed" not in statuses(project.run("make -C build test ARGS='-E bad'")).values()
+    assert project.run("ctest --test-dir build -N").tests is None
     assert project.run("ctest --test-dir build -R nothing").ran_no_test
 
 

@@ -125,6 +125,15 @@ def test_the_first_tests_of_a_project_that_is_only_built_need_an_answer(project)
     )
 
 
+def test_a_script_after_the_build_may_have_run_the_tests(project):
+    project.commit("Cargo.toml", RUST.files["Cargo.toml"])
+
+    finish(project, {"tested": {"src/lib.rs": "", "tests/a.rs": ""}})
+    land(project, check="cargo build; test -e tests/a.rs")
+
+    assert outcome(project, "tested")["landed"]
+
+
 def sandboxed_check(project, settings, afterwards):
     landing = config.Landing(f"{settings.landing.check} && {afterwards}")
     repository = Repository(project.path, real_runtime(), landing)

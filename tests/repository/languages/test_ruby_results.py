@@ -130,6 +130,8 @@ def test_a_runner_continues_past_known_failures_only(tmp_path, files, command, e
     assert partly.code
     assert (known.code, known.output.split()[-1]) == (0, "continued")
     assert any("no server" in test.error for test in known.tests)
+    assert not any("tessera_observer" in test.error for test in known.tests)
+    assert "rspec" not in command or "tessera_observer" not in partly.output
     assert "tessera_observer.rb:" not in "".join(
         line for line in known.output.split("\n") if "warning" in line
     )

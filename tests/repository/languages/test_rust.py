@@ -68,6 +68,11 @@ def test_cargo_and_nextest(tmp_path):
     assert aborted.code
     assert statuses(aborted)["sums/tests/api.rs"] == "failed"
 
+    project.write({"sums/tests/api.rs": "#[test] fn z() { std::process::exit(1); }"})
+    exited = project.run("cargo test --tests -- --test-threads=1", [BAD])
+    assert exited.code
+    assert statuses(exited)["sums/tests/api.rs::z"] == "failed"
+
     project.write({"sums/tests/api.rs": "fn"})
     broken = project.run("cargo test --tests", [BAD])
     assert broken.code

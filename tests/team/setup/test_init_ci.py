@@ -70,7 +70,7 @@ PROJECTS = {
     "the same tests in other words": (GO | ci(test=["go test", "go test -v ."]), "go test ./...", []),
     "build tags": (
         GO | ci(test=["go test ./... -tags pure -coverprofile=c.out -covermode atomic", "go vet ./..."]),
-        "go test -tags pure ./...",
+        "go test ./... -tags pure",
         ["go vet ./..."],
     ),
     "the race detector needs cgo": (
@@ -86,7 +86,7 @@ PROJECTS = {
     "a project below the root": (
         {"api/go.mod": "", "api/a_test.go": ""}
         | ci(test=[{"run": "go test -tags pure ./...", "working-directory": "api"}]),
-        "(cd api && go test -tags pure ./...)",
+        "(cd api && go test ./... -tags pure)",
         [],
     ),
     "browsers in one job": (
@@ -110,6 +110,40 @@ PROJECTS = {
         None,
         ["the tests: CMakeLists.txt does not run them"],
     ),
+    "several packages": (GO | ci(test=["go test -v ./... ./tools/..."]), "go test ./... ./tools/...", []),
+    "the tests' own options": (GO | ci(test=["go test ./... -args -x"]), "go test ./... -args -x", []),
+    "only some packages": (
+        GO | ci(test=["make cover", "go test -tags=e2e ./e2e/..."]),
+        "go test ./... && go test -tags=e2e ./e2e/...",
+        ["make cover"],
+    ),
+    "only doctests are taken": (
+        RUST | ci(test=["cargo llvm-cov --all-features", "cargo test --doc"]),
+        "cargo test && cargo test --doc",
+        ["cargo llvm-cov --all-features"],
+    ),
+    "jobs that need more": (
+        GO
+        | ci(
+            a=[{"run": "go test -tags a ./...", "env": {"KEY": "${{ secrets.KEY }}"}}],
+            b=["docker compose up -d", "go test -tags b ./..."],
+            c={"if": "github.event_name == 'schedule'", "steps": ["go test -tags c ./..."]},
+            d={"continue-on-error": "true", "steps": ["go test -tags d ./..."]},
+        ),
+        "go test ./...",
+        [f"go test -tags {name} ./..." for name in "abcd"],
+    ),
+    "GitLab's shared services": (
+        GO | {".gitlab-ci.yml": "services: [db]\ntest: {script: [go test -tags db ./...]}"},
+        "go test ./...",
+        ["tests that need the service 'db'", "go test -tags db ./..."],
+    ),
+    "a wrapper that cannot start": (
+        {"build.gradle": "", "gradlew": "", "src/test/ATest.java": ""} | ci(a=["./gradlew build"]),
+        "gradle build",
+        [],
+    ),
+    "an invalid workflow": (GO | {".gitlab-ci.yml": 'a: "\\UFFFFFFFF"'}, "go test ./...", []),
     "no tests": ({"go.mod": ""}, "go build ./...", ["any tests: there are none, so the check only builds"]),
 }
 

@@ -178,7 +178,7 @@ def _copies(team_config: TeamConfig, checkout: Checkout) -> str:
 
 def _omitted(team_config: TeamConfig, checkout: Checkout) -> str:
     gaps = detect(checkout).not_covered(team_config.landing.tests)
-    return f"{'; '.join(gaps)}. Add those that matter to `check` in {FILE}" if gaps else ""
+    return f"{'; '.join(gaps)}. Add those that matter to {FILE}" if gaps else ""
 
 
 def _check(team_config: TeamConfig) -> str:

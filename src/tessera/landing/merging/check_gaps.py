@@ -263,7 +263,8 @@ def _may_have_run(project: Project, files: Files, landing: Landing, result: Chec
         directory = part_result.part.directory
         if directory != "." and not f"{project.directory}/".startswith(f"{directory}/"):
             continue
-        if all(re.match(language.only_builds, step) for step in part_result.part.command.split(" && ")):
+        steps = re.split(r"&&|[|;\n]+", part_result.part.command.strip())
+        if all(re.match(language.only_builds, step.strip()) for step in steps):
             continue
         if part_result.tests is None and directory == project.directory:
             return True

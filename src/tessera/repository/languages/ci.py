@@ -29,6 +29,12 @@ GAPS_MAX: Final = 20
 _GITLAB: Final = ".gitlab-ci.yml"
 _WORKFLOW: Final = re.compile(r"\.(github|gitea|forgejo)/workflows/[^/]+\.ya?ml|\.gitlab-ci\.yml")
 _EVENTS: Final = frozenset(("push", "pull_request", "merge_group", "workflow_call"))
+_RARE_EVENT: Final = re.compile(r"== *'(schedule|workflow_dispatch|release)'|refs/tags|\.labels\b")
+_SPECIAL_TOOLS: Final = re.compile(
+    r"(?i)\b(nightly|beta|miri|sanitizers?|[atm]san|wasm\w*|cross|qemu|fuzz\w*)\b"
+)
+_STARTS_CONTAINER: Final = re.compile(r"\bdocker([ -]compose\b.* up| run)\b")
+_SECRET: Final = re.compile(r"(?i)secrets\.(?!github_token|codecov|coveralls)")
 _OTHER_SYSTEM: Final = re.compile(r"windows|macos", re.I)
 _CACHE_MISS: Final = re.compile(r"[${ ]*steps\.[\w-]+\.outputs\.cache-hit *!= *'true'[ }]*")
 _CONTEXT: Final = re.compile(r"(^|&&|;)\s*(if|for|while|until|case|cd|pushd)\b|<<|\{$", re.M)
@@ -42,7 +48,7 @@ _OTHER_TEST: Final = re.compile(
 )
 _VERIFIES: Final = re.compile(
     r"test|lint|check(?!out)|\b(mypy|pyright|ruff|flake8|black|isort|format|fmt|prettier|clippy|vet|tsc|types"
-    r"|[tn]ox|pre-commit|e2e|valgrind|verify)\b"
+    r"|[tn]ox|pre-commit|e2e|valgrind|verify|cover)\b"
 )
 _KNOWN_CHECKS: Final = "|".join(f"{language.ci.tests}|{language.ci.linters}" for language in LANGUAGES)
 
@@ -54,14 +60,15 @@ def read_jobs(root: Directory, project: Directory | None = None) -> Iterator[Job
     """
     project = project or root
     for file in sorted(filter(_WORKFLOW.fullmatch, root.files)):
-        with suppress(yaml.YAMLError, RecursionError):
+        with suppress(yaml.YAMLError, RecursionError, ValueError, OverflowError):
             # This loader builds only strings, lists and dicts. Others read the key `on` as True.
             workflow = table(yaml.load(root.text(file), yaml.BaseLoader))  # noqa: S506
             for name, job in _jobs(file, workflow).items():
                 if table(job) and "environment" not in job and not DELIVERY.search(name):
                     steps = _steps(project, workflow, job)
-                    services = strings(job.get("services"))
-                    yield Job(file, name, steps, services, strings(job.get("uses")), _tools(job))
+                    services = strings((workflow | table(workflow, "default") | job).get("services"))
+                    is_ordinary = not services and _is_ordinary(name, job)
+                    yield Job(file, name, steps, services, strings(job.get("uses")), is_ordinary)
 
 
 def jobs_in(root: Directory, project: Directory) -> list[Job]:
@@ -83,12 +90,19 @@ def _jobs(file: str, workflow: dict[str, Any]) -> dict[str, Any]:
     return table(workflow, "jobs") if events - ({"push", "workflow_call"} if is_delivery else set()) else {}
 
 
-def _tools(job: dict[str, Any]) -> str:
-    """Return the actions of a job with their inputs, and its container image."""
+def _is_ordinary(name: str, job: dict[str, Any]) -> bool:
+    """Return False for a job that is optional or rare, or that seems to need special tools."""
+    is_optional = (
+        "true" in (job.get("continue-on-error"), job.get("allow_failure")) or job.get("when") == "manual"
+    )
+    if is_optional or job.keys() & {"extends", "<<"} or _RARE_EVENT.search(str(job.get("if"))):
+        return False
     steps = list(map(table, job["steps"])) if isinstance(job.get("steps"), list) else []
-    values = [job.get("image"), job.get("container")]
+    values = [name, job.get("image"), job.get("container")]
     values += (value for step in steps for value in (step.get("uses"), *table(step, "with").values()))
-    return " ".join(text for value in values for text in strings(value))
+    commands = " ".join(text for step in steps for text in strings(step.get("run")))
+    has_special_tools = any(_SPECIAL_TOOLS.search(text) for value in values for text in strings(value))
+    return not (has_special_tools or _STARTS_CONTAINER.search(commands))
 
 
 def _steps(root: Directory, workflow: dict[str, Any], job: dict[str, Any]) -> list[JobCommand]:
@@ -113,6 +127,7 @@ def _scripts(root: Directory, workflow: dict[str, Any], job: dict[str, Any]) -> 
             and posixpath.normpath(str(settings.get("working-directory", "."))) == root.name
             and not any(map(_OTHER_SYSTEM.match, strings(job.get("runs-on"))))
             and not any(map(DELIVERY.search, strings(step.get("name"))))
+            and not _SECRET.search(str(step.get("env")))
         )
         env = table(workflow, "env") | table(job, "variables") | table(job, "env") | table(step, "env")
         script = "\n".join(strings(step.get("run"))) or _command_of_action(step)

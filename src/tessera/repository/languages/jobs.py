@@ -44,7 +44,7 @@ class Job(NamedTuple):
     steps: list[JobCommand]
     services: list[str]  # containers, such as a database
     calls: list[str]  # reusable workflows
-    tools: str = ""  # the actions that it uses, with their inputs
+    is_ordinary: bool  # every change must pass it, and it needs only what a developer's machine has
 
     def matching(self, pattern: str) -> list[JobCommand]:
         """Return the commands whose canonical form starts with a match of `pattern`."""

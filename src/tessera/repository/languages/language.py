@@ -24,10 +24,6 @@ from tessera.repository.runners.wrappers import Addition, Wrapper
 NOTHING: Final = r"(?!)"  # a pattern that never matches
 ADOPTED_COMMANDS_MAX: Final = 6  # each may build the project again
 _OBSERVERS: Final = Path(__file__).with_name("observers")
-# A job with such a name, action or input needs tools that a developer's machine is unlikely to have.
-_SPECIAL_TOOLS: Final = re.compile(
-    r"(?i)\b(nightly|beta|miri|sanitizers?|[atm]san|wasm\w*|cross|qemu|fuzz\w*)\b"
-)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -35,6 +31,7 @@ class CI:
     """How a language's commands look in CI."""
 
     tests: str = NOTHING  # the start of a canonical command that runs tests
+    partial: str = NOTHING  # found in such a command if it selects only some of the tests
     linters: str = NOTHING  # the same for other commands that verify the code, unless `ci.py` knows the word
     # Patterns with replacements. They make a command canonical, by removing what changes no test's result.
     # They apply to the commands of every language. `-v`, `-q` and `--verbose` are always removed.
@@ -50,20 +47,20 @@ class CI:
     def adopt(self, toolchain: Toolchain, jobs: Sequence[Job]) -> Toolchain:
         """Return a toolchain whose check is CI's portable test commands, in their canonical form.
 
-        The standard check stays too if CI has other test commands, because those may be the main ones.
+        The standard check stays too if they run only some tests, or if CI has others, perhaps the main ones.
         """
         adopted: dict[str, str] = {}
         others = set()
         for job in jobs:
-            is_ordinary = not (job.services or _SPECIAL_TOOLS.search(f"{job.name} {job.tools}"))
             for step in job.matching(self.tests):
-                if is_ordinary and step.is_portable:
+                if job.is_ordinary and step.is_portable:
                     adopted.setdefault(step.canonical, job.file)
                 else:
                     others.add(step.canonical)
         if not (adopted and toolchain.has_tests):
             return toolchain
-        standard = toolchain.check if others - adopted.keys() else ()
+        is_partial = all(re.search(self.partial, command) for command in adopted)
+        standard = toolchain.check if is_partial or others - adopted.keys() else ()
         check = tuple(dict.fromkeys([*standard, *adopted]))[:ADOPTED_COMMANDS_MAX]
         return replace(toolchain, check=check, workflow=next(iter(adopted.values())))
 

@@ -29,7 +29,7 @@ _NOT_LOADED: Final = re.compile(
     r"|infection|phpbench|phpmd|security-advisories)"
 )
 _OBSERVERS: Final = ("prepend.php", "phpunit.php", "phpunit_events.php", "phpunit_listener.php")
-_INSTALLED: Final = "the requirements in composer.json (the installed PHPUnit is used)"
+_INSTALLED: Final = "`composer install` (the installed PHPUnit is used)"
 _SCAN: Final = "PHP_INI_SCAN_DIR"
 _SYNTAX: Final = Syntax(
     files=r"Test\.php$",

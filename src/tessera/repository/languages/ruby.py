@@ -19,7 +19,7 @@ from tessera.repository.runners.wrappers import Addition
 
 QUERY_SECONDS_MAX: Final = 30
 _BUNDLER: Final = "Bundler"
-_INSTALLED: Final = "the requirements in the Gemfile (the installed gems are used)"
+_INSTALLED: Final = "`bundle install` (the installed gems are used)"
 _SPEC: Final = r"spec/(.*/)?[^/]*_spec\.rb"
 _TEST: Final = r"test/(.*/)?(test_(?!helper\.rb)[^/]*|[^/]*_test)\.rb"
 _DECLARES: Final = r"Gemfile(\.lock)?|[^/]+\.gemspec"

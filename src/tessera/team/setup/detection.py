@@ -362,7 +362,7 @@ def _bypasses(jobs: Sequence[Job], make: Toolchain, toolchains: Sequence[Toolcha
     """Return True if the checks of `toolchains` are CI's own commands, and CI does not use the Makefile's."""
     commands = {ci.canonical(command) for tool in toolchains for command in tool.check}
     steps = {step.canonical for job in jobs for step in job.steps}
-    return bool(commands & steps) and steps.isdisjoint(make.check)
+    return bool(commands & steps) and not any(step.startswith(make.check) for step in steps)
 
 
 def _only_delegates(make: Toolchain, nested: Sequence[Toolchain]) -> bool:

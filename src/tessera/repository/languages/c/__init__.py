@@ -163,7 +163,7 @@ LANGUAGE: Final = Language(
     sources=r"\.(c|cc|cpp|cxx|h|hh|hpp|hxx)$",
     programs="cmake|ctest|meson|ninja",
     detect=_detect,
-    only_builds=r"cmake (?!.*--target)|meson (setup|compile)",
+    only_builds=r"cmake (?!.*(--target|--workflow| -[tPE] ))|meson (setup|compile)",
     ci=CI(
         spellings=[
             (r"^ctest\b.*|^cmake --build .*--target test$", "ctest"),
@@ -175,7 +175,7 @@ LANGUAGE: Final = Language(
     isolate=_isolate,
     wrappers={"ctest": Wrapper(results.ctest), "meson": Wrapper(results.meson, ("test",))},
     reports=[
-        Report([_CMAKE_MANIFEST], _in_build("Testing/Temporary/LastTest.log"), results.parse_ctest_log),
+        Report([_CMAKE_MANIFEST], _in_build(results.CTEST_LOG), results.parse_ctest_log),
         Report(["meson.build"], _in_build("meson-logs/testlog.json"), results.parse_meson_log),
     ],
     syntaxes=[_SOURCE_SYNTAX, _CMAKE_SYNTAX],

@@ -22,9 +22,15 @@ from tessera.repository.runners.wrappers import Call, Outcome
 
 CTEST_FAILED_CODE: Final = 8
 MESON_BUILD_FAILED_CODE: Final = 125
+CTEST_LOG: Final = "Testing/Temporary/LastTest.log"
 _CTEST_WITHOUT_TESTS: Final = (
-    *("-N", "--show-only", "--print-labels", "--list-presets", "--version", "--help", "-h"),
-    *("-S", "--script", "--build-and-test"),
+    "--list-presets",
+    "--version",
+    "--help",
+    "-h",
+    "-S",
+    "--script",
+    "--build-and-test",
 )
 _LOGGED_TEST: Final = re.compile(r"(?ms)^(\d+)/\d+ Test: ([^\n]+)$(.*?)^\"\2\" end time")
 _MESON_STATUS: Final = {
@@ -38,6 +44,10 @@ def ctest(call: Call) -> Outcome | None:
     if call.has(*_CTEST_WITHOUT_TESTS):
         return None
     directory = Path(call.option("--test-dir") or ".")
+    if call.has("-N", "--show-only", "--print-labels"):
+        code = call.run(call.arguments)
+        (directory / CTEST_LOG).unlink(missing_ok=True)  # it would look like a run that has found no test
+        return Outcome(code, None)
     chosen = call.option("--output-junit")
     report = directory / chosen if chosen else call.scratch / "junit.xml"
     before = _changed_at(report)
@@ -51,7 +61,7 @@ def ctest(call: Call) -> Outcome | None:
 
 
 def parse_ctest_log(root: Path, path: Path, content: bytes) -> Iterator[Test]:
-    """Yield the tests in `Testing/Temporary/LastTest.log`."""
+    """Yield the tests in `CTEST_LOG`."""
 
     def lines_of(name: str) -> list[str]:
         text = untrusted_files.read(root, path.with_name(name), REPORT_BYTES_MAX) or b""

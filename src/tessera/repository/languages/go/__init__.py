@@ -66,9 +66,13 @@ def _detect(directory: Directory) -> Toolchain | None:
 
 def _canonical(command: re.Match[str]) -> str:
     """Return a call of `go test` without its reports, and for all packages unless it names some."""
-    options = re.sub(rf"{_ONLY_REPORTS}| (\.|\./|\./\.\.\.)(?= |$)", "", command[0])
-    names_packages = re.search(r" (\./|[\w-]+\.\w+/|\$)", options)
-    return options if names_packages else f"{options} ./..."
+    options = re.sub(_ONLY_REPORTS, "", command[0].removeprefix("go test"))
+    packages = [word for word in options.split() if re.match(r"\.$|\./|[\w-]+\.\w+/|\$", word)]
+    if not packages:
+        return f"go test ./...{options}"
+    if packages in (["."], ["./"], ["./..."]):  # before the options, some of which may be the tests' own
+        return "go test ./..." + re.sub(rf" {re.escape(packages[0])}(?= |$)", "", options)
+    return f"go test{options}"
 
 
 def _follow(toolchain: Toolchain, _: Directory, jobs: Sequence[Job]) -> Toolchain:
@@ -109,6 +113,7 @@ def _isolate(run: CheckRun) -> dict[str, str]:
 
 _CI: Final = CI(
     tests=r"go test(?!.* -(c|bench|fuzz|exec)\b)",
+    partial=r"^go test (?!(.* )?\./\.\.\.( |$))| -(run|skip|short)\b",
     spellings=[(r"^gotestsum( -(?!- )\S*( \w\S*)?)*( --|$)", "go test"), (r"^go test\b.*", _canonical)],
     follow=_follow,
 )

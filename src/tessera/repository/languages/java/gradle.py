@@ -47,7 +47,8 @@ def run(call: Call) -> Outcome:
         ]
     except msgspec.MsgspecError as error:
         raise UnreadableReport(f"it is damaged: {error}") from error
-    if not (files or any(map(_TEST_TASK.fullmatch, call.arguments))):
+    only_builds = call.option("-x", "--exclude-task") in ("test", "check")
+    if not files and (only_builds or not any(map(_TEST_TASK.fullmatch, call.arguments))):
         return Outcome(code, None)
     modules = {path: results.Module(call.root, call.relative(path)) for path in {e.directory for e in found}}
     tests = [

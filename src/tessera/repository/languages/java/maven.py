@@ -89,13 +89,19 @@ def run(call: Call) -> Outcome:
         if changed_ns != old_reports.get(path):
             tests += results.read_report(call.root, path, report_files.read(call.root, path), modules)
     is_complete = log.agrees_with(tests)
-    if not (tests or any(map(_TEST_GOAL.fullmatch, call.arguments))):
+    if not (tests or _expects_tests(call)):
         return Outcome(code or int(not is_complete), None)
     if not continues or (log.is_stopped_by_tests and not log.has_other_failure):
         return Outcome(code, tests)
     if not (code or is_complete):
         sys.stderr.write("The build fails: its test reports do not explain all the failures above.\n")
     return results.after_ignoring_failures(code, tests, is_complete=is_complete)
+
+
+def _expects_tests(call: Call) -> bool:
+    """Return True for a goal that runs tests, unless the command is meant to build without them."""
+    only_builds = call.has("-DskipTests", "-Dmaven.test.skip") and "test" not in call.arguments
+    return any(map(_TEST_GOAL.fullmatch, call.arguments)) and not only_builds
 
 
 def _reports(root: Path) -> dict[Path, int]:

@@ -19,8 +19,8 @@ _BUILDS: Final = ("build.gradle.kts", "build.gradle")
 _TEST_SOURCE: Final = re.compile(
     r"(^|/)(tests?|\w+Test)/(.*/)?[^/]+\.(java|kt|groovy|scala)$|Tests?\.(java|kt)$"
 )
-_MAVEN: Final = r"(?:mvn|\./mvnw)(?= |$)"
-_GRADLE: Final = r"(?:gradle|\./gradlew)(?= |$)"
+_MAVEN: Final = r"mvn(?= |$)"
+_GRADLE: Final = r"gradle(?= |$)"
 _MAVEN_NOISE: Final = (
     r"clean|-[BVeU]|-ntp|--(batch-mode|show-version|errors|update-snapshots|no-transfer-progress|quiet)"
     r"|(-f|--file)[ =](\./)?pom\.xml|-D(style\.color|org\.slf4j)\S*"
@@ -93,13 +93,13 @@ def _with_check(toolchain: Toolchain, directory: Directory, test: str, build: st
 
 def _follow(toolchain: Toolchain, directory: Directory, jobs: Sequence[Job]) -> Toolchain:
     """Adopt CI's commands. A wrapper script that was committed on Windows is not executable."""
-    toolchain = IN_CI.adopt(toolchain, jobs)
-    check = []
-    for command in toolchain.check:
-        program = command.split()[0]
-        needs_shell = program.startswith("./") and not os.access(directory.path / program, os.X_OK)
-        check.append(f"bash {command}" if needs_shell else command)
-    return replace(toolchain, check=tuple(check))
+    program = toolchain.check[0].split()[0]
+    needs_shell = program.startswith("./") and not os.access(directory.path / program, os.X_OK)
+    start = f"bash {program}" if needs_shell else program
+    same_tool = _MAVEN if toolchain.name == "Maven" else _GRADLE
+    adopted = CI(tests=f"(?={same_tool}){IN_CI.tests}", partial=IN_CI.partial).adopt(toolchain, jobs)
+    check = (f"{start} {command.partition(' ')[2]}" for command in adopted.check)
+    return replace(adopted, check=tuple(dict.fromkeys(check)))
 
 
 def _without(words: str, program: str) -> tuple[str, str]:
@@ -109,9 +109,11 @@ def _without(words: str, program: str) -> tuple[str, str]:
 
 IN_CI: Final = CI(
     tests=rf"(?!.*(?:{_UNSUITABLE}))"
-    rf"({_MAVEN}.* (test|package|verify|install)|{_GRADLE}.* (\S*:)?(\w*[tT]ests?|check|build))( |$)",
+    rf"({_MAVEN}.* (test|package|verify|install)"
+    rf"|{_GRADLE}.* (\S*:)?(?!assemble|compile)(\w*[tT]ests?|check|build))( |$)",
+    partial=r" (-pl|--projects|-Dtest|--tests)\b| \S*:\w+",
     spellings=[
-        (r"^(?:ba)?sh (?:\./)?(mvnw|gradlew)\b", r"./\1"),
+        (r"^(?:(?:ba)?sh )?(?:\./)?(mvn|gradle)w\b", r"\1"),
         _without(_MAVEN_NOISE, _MAVEN),
         _without(_GRADLE_NOISE, _GRADLE),
         (rf"^({_MAVEN})", r"\1 -B"),

@@ -177,7 +177,8 @@ module TesseraObserver
     end
 
     def error_text(exception)
-      ["#{exception.class}: #{exception.message}", *exception.backtrace&.first(5)].map(&:b).join("\n")
+      own = (exception.backtrace || []).reject { |frame| frame.b.match?(%r{/gems/|tessera_observer}n) }
+      ["#{exception.class}: #{exception.message}", *own.first(5)].map(&:b).join("\n")
     end
   end
 
@@ -190,6 +191,7 @@ module TesseraObserver
           next original.call unless recording
 
           current = new(recording, instance)
+          instance.configuration.backtrace_exclusion_patterns << /tessera_observer/
           original.call.tap { |code| recording.finish(code != 0 || !instance.world.wants_to_quit) }
         end
       end

@@ -105,6 +105,9 @@ def _isolate(run: CheckRun) -> dict[str, str]:
 _CI: Final = CI(
     tests=r"cargo (test|nextest run)\b(?!.*( --(no-run|target|bench)\b(?!s)| -Z|nightly|unstable))",
     spellings=[(r"^cargo .*", _canonical)],
+    linters=r"cargo (llvm-cov|tarpaulin|hack|miri|audit|deny)\b",
+    partial=r" (--(doc|lib|bins?|examples?|benches|test|package|manifest-path|exclude)|-p|-- \S*\w)\b"
+    r"|^cargo test \w",
     actions={"actions-rs/cargo": "cargo {command} {args}"},
     follow=_follow,
 )

@@ -33,8 +33,8 @@ _RESULT: Final = re.compile(rf"\btest (?P<name>\S.*?){_MODE} +\.\.\. (?P<word>(?
 _FAILURES: Final = re.compile(r"(?m)^failures:\n((?:    .+\n)+)\ntest result: ")
 _CAPTURED: Final = re.compile(r"(?ms)^---- ([^\n]+) stdout ----\n(.*?)(?=^---- |^failures:$)")
 _PASSED_COUNT: Final = re.compile(r"(?m)^test result: \w+\. (\d+) passed")
-_HAS_FAILED: Final = re.compile(r"(?m)^error: (doc)?test failed")
-_DOCTEST: Final = re.compile(r"(?P<file>.+?) - (?P<item>.*?) ?\(line \d+\)")
+_HAS_FAILED: Final = re.compile(r"error: (doc)?test failed, to rerun")  # may follow an unfinished line
+_DOCTEST: Final = re.compile(r"(?P<file>.+?) - (?P<item>.*?) ?\(line (?P<line>\d+)\)")
 
 
 class _Target(msgspec.Struct):
@@ -93,11 +93,15 @@ class _Program:
         has_finished = bool(_PASSED_COUNT.search(text))
         failed = {line.strip() for listed in _FAILURES.findall(text) for line in listed.splitlines()}
         errors = dict(_CAPTURED.findall(text))
-        for name, word in _RESULT.findall(_CAPTURED.sub("", text)):
+        # Doctests of one item share a name, and are distinguished by their order.
+        for name, word in sorted(
+            _RESULT.findall(_CAPTURED.sub("", text)), key=lambda each: _line_in(each[0])
+        ):
             if not word and not re.fullmatch(r"[\w:#]+", name):
                 continue
             status = Status.SKIPPED if word == "ignored" else Status.PASSED
-            if has_failed and (name in failed or word == "FAILED" or not (word or has_finished)):
+            is_unfinished = not (word or has_finished)
+            if is_unfinished or (has_failed and (name in failed or word == "FAILED")):
                 status = Status.FAILED
             yield _test(call, self.source, name, status, group, errors.get(name, ""))
         file = call.relative(self.source)
@@ -105,6 +109,11 @@ class _Program:
             yield Test(f"{file}::main", Status.FAILED if has_failed else Status.PASSED, file, group=group)
         elif has_failed and not failed:
             yield Test(file, Status.FAILED, file, group=group, error=text)
+
+
+def _line_in(name: str) -> int:
+    doctest = _DOCTEST.fullmatch(name)
+    return int(doctest["line"]) if doctest else 0
 
 
 class _Output:
