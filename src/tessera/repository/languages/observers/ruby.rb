@@ -83,7 +83,7 @@ module TesseraObserver
       is_excused = status == "failed" && @excused.key?(name)
       @has_excused_failure ||= is_excused
       @has_new_failure ||= status == "failed" && !is_excused
-      error = status == "failed" ? printable(yield)[0, ERROR_CHARS_MAX] : ""
+      error = status == "failed" ? printable(yield).lines.grep_v(/tessera_observer/).join[0, ERROR_CHARS_MAX] : ""
       append(test: { name: name, status: status, file: file, is_excused: is_excused, error: error })
       is_excused
     end
@@ -177,7 +177,7 @@ module TesseraObserver
     end
 
     def error_text(exception)
-      own = (exception.backtrace || []).reject { |frame| frame.b.match?(%r{/gems/|tessera_observer}n) }
+      own = (exception.backtrace || []).reject { |frame| frame.b.include?("/gems/") }
       ["#{exception.class}: #{exception.message}", *own.first(5)].map(&:b).join("\n")
     end
   end
