@@ -129,7 +129,7 @@ def test_after_removal_git_still_ignores_the_link_to_the_store(run):
 def test_it_warns_that_the_sandbox_hides_a_registrys_settings(run, monkeypatch):
     monkeypatch.setattr(draft, "plan_sandbox", lambda *_: draft.SandboxPlan(registry_files=("~/.npmrc",)))
 
-    assert "the sandbox hides the credentials in ~/.npmrc" in run("team", "--yes").stderr
+    assert "the sandbox hides private settings in ~/.npmrc" in run("team", "--yes").stderr
 
 
 def test_the_delegation_tools_warn_that_the_teams_take_precedence(run):

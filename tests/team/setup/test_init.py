@@ -553,7 +553,7 @@ def test_the_sandbox_is_on_where_it_works(
     (tmp_path / ".npmrc").write_text("token")
     output = repository.init()
     assert "sandbox:  on (bubblewrap), with a closed network" in output
-    assert "the sandbox hides the credentials in ~/.npmrc." in output
+    assert "the sandbox hides private settings in ~/.npmrc." in output
     settings = repository.settings
     assert (settings.sandbox, settings.agents[0].allow) == (config.Sandbox(), ())
     assert settings.workspace.caches == {"downloads": ""}

@@ -144,6 +144,7 @@ PROJECTS = {
         [],
     ),
     "an invalid workflow": (GO | {".gitlab-ci.yml": 'a: "\\UFFFFFFFF"'}, "go test ./...", []),
+    "another kind of CI": (GO | {".travis.yml": ""}, "go test ./...", ["whatever .travis.yml runs"]),
     "no tests": ({"go.mod": ""}, "go build ./...", ["any tests: there are none, so the check only builds"]),
 }
 
@@ -158,3 +159,11 @@ def test_the_check_follows_ci(repository, monkeypatch, files, check, gaps):
     detected = detect(Checkout(repository.path, real_runtime()))
 
     assert (detected.tests, detected.not_covered(detected.tests)) == (check, gaps)
+
+
+def test_a_hidden_init_script_of_gradle_is_named(repository, tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / ".gradle/init.d").mkdir(parents=True)
+    repository.commit({"build.gradle": ""})
+
+    assert '# read = ["~/.gradle/init.d"]' in repository.init("--print")

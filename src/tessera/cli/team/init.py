@@ -213,7 +213,7 @@ def _sandbox_note(plan: SandboxPlan) -> str | None:
         return f"warning: `tessera up` will start no agent, because {plan.problem}"
     if plan.registry_files:
         return (
-            f"note: the sandbox hides the credentials in {', '.join(plan.registry_files)}. If installing"
+            f"note: the sandbox hides private settings in {', '.join(plan.registry_files)}. If installing"
             " packages needs them, list them in `read` under [sandbox]"
         )
     return None

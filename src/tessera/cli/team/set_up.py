@@ -357,7 +357,7 @@ def _drafted(checkout: Checkout, programs: list[str], *, no_sandbox: bool) -> _S
     choices = draft.Choices(dict.fromkeys(programs), AGENTS_PER_PROGRAM)
     drafted = draft.create(checkout, choices, False if no_sandbox else None, warn)
     warnings = [
-        f"the sandbox hides the credentials in {name}. If installing packages needs them, uncomment"
+        f"the sandbox hides private settings in {name}. If installing packages needs them, uncomment"
         f" `read` under [sandbox] in {config.FILE}, and run `tessera team` again"
         for name in drafted.sandbox.registry_files
     ]

@@ -129,11 +129,10 @@ def _uncovered(repository: Repository, commit: str) -> list[str]:
     """Return what the CI of a commit verifies, and the check does not."""
     files = Files(repository.clone.git, commit)
     root = Directory(Path(), ".", files.paths, files.paths, read_bytes=lambda path: files.read(str(path)))
-    jobs = list(ci.read_jobs(root))
-    if not jobs:
+    if not ci.is_used(root):
         return []
     check = [text for part in repository.landing.listed_parts for text in files.commands_of(part)]
-    return ci.not_covered(check, jobs)
+    return ci.not_covered(check, root)
 
 
 def _gaps(repository: Repository, before: str, after: str, result: CheckResult) -> Iterator[str]:

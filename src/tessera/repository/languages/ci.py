@@ -12,7 +12,7 @@ from __future__ import annotations
 import posixpath
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -28,6 +28,10 @@ GAP_CHARS_MAX: Final = 100
 GAPS_MAX: Final = 20
 _GITLAB: Final = ".gitlab-ci.yml"
 _WORKFLOW: Final = re.compile(r"\.(github|gitea|forgejo)/workflows/[^/]+\.ya?ml|\.gitlab-ci\.yml")
+_OTHER_CI: Final = (
+    *(".travis.yml", ".circleci/config.yml", "azure-pipelines.yml", "Jenkinsfile", "bitbucket-pipelines.yml"),
+    *(".buildkite/pipeline.yml", ".drone.yml", ".woodpecker.yml", ".cirrus.yml"),
+)
 _EVENTS: Final = frozenset(("push", "pull_request", "merge_group", "workflow_call"))
 _RARE_EVENT: Final = re.compile(r"== *'(schedule|workflow_dispatch|release)'|refs/tags|\.labels\b")
 _SPECIAL_TOOLS: Final = re.compile(
@@ -69,6 +73,11 @@ def read_jobs(root: Directory, project: Directory | None = None) -> Iterator[Job
                     services = strings((workflow | table(workflow, "default") | job).get("services"))
                     is_ordinary = not services and _is_ordinary(name, job)
                     yield Job(file, name, steps, services, strings(job.get("uses")), is_ordinary)
+
+
+def is_used(root: Directory) -> bool:
+    """Return True if a repository has settings for CI, even of a kind that cannot be read."""
+    return any(name in _OTHER_CI or _WORKFLOW.fullmatch(name) for name in root.files)
 
 
 def jobs_in(root: Directory, project: Directory) -> list[Job]:
@@ -182,19 +191,20 @@ def other_tests(jobs: Sequence[Job]) -> list[Toolchain]:
     ][:1]
 
 
-def not_covered(check: Sequence[str], jobs: Sequence[Job]) -> list[str]:
+def not_covered(check: Sequence[str], root: Directory) -> list[str]:
     """Return the services, external workflows and verifying commands of CI that the check leaves out.
 
     `check` has the text of the check's commands, and of the recipes and scripts that they run.
     """
     parts = re.split(r"&&|\n", "\n".join(check))
     covered = {canonical(re.sub(r"^(\w+=\S* )+| --ignore=\S+", "", part.strip("()@ \t"))) for part in parts}
-    gaps = list(dict.fromkeys(shortened(gap, GAP_CHARS_MAX) for gap in _left_out(covered, jobs)))
+    gaps = list(dict.fromkeys(shortened(gap, GAP_CHARS_MAX) for gap in _left_out(covered, read_jobs(root))))
+    gaps += (f"whatever {file} runs" for file in _OTHER_CI if file in root.files)
     more = [f"and {len(gaps) - GAPS_MAX:,} more"] if gaps[GAPS_MAX:] else []
     return gaps[:GAPS_MAX] + more
 
 
-def _left_out(covered: Collection[str], jobs: Sequence[Job]) -> Iterator[str]:
+def _left_out(covered: Collection[str], jobs: Iterable[Job]) -> Iterator[str]:
     for job in jobs:
         yield from (f"tests that need the service {name!r}" for name in job.services)
         yield from (f"the workflow {name.split('@')[0]!r}" for name in job.calls if "@" in name)

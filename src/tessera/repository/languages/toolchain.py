@@ -42,6 +42,7 @@ class Toolchain(Struct, frozen=True):
     env: dict[str, str] = {}
     downloads: dict[str, str] = {}  # the variables that move its caches, each with a name for the directory
     registry_files: tuple[str, ...] = ()  # in the home directory; they may name private registries
+    home_scripts: tuple[str, ...] = ()  # may do so too, but are code, from which no login can be removed
     workflow: str | None = None  # the CI file that was used as evidence for the commands
     gaps: tuple[str, ...] = ()  # what the setup and the check do not verify
     directory: str = "."  # where the commands run, relative to the repository's root

@@ -67,7 +67,7 @@ class Detected(Struct, frozen=True):
     read: tuple[str, ...]  # what the sandbox must expose
     remote: str | None
     signs: bool
-    jobs: tuple[Job, ...]
+    root: Directory
 
     @property
     def tests(self) -> str | None:
@@ -78,7 +78,7 @@ class Detected(Struct, frozen=True):
         """Return what `check` is known to leave out, such as the linters that CI runs."""
         gaps = [gap for toolchain in self.toolchains for gap in toolchain.gaps if check == self.tests]
         scripts = [tool.script for tool in self.toolchains if tool.check and tool.check[-1] in (check or "")]
-        gaps += ci.not_covered([check or "", *scripts], self.jobs)
+        gaps += ci.not_covered([check or "", *scripts], self.root)
         return list(dict.fromkeys(gaps))
 
 
@@ -91,7 +91,6 @@ def detect(checkout: Checkout) -> Detected:
         files=set(git.fields("ls-files", "-z", "--cached", "--others", "--exclude-standard")),
         committed=set(git.fields("ls-tree", "-r", "-z", "--name-only", "HEAD")),
     )
-    jobs = tuple(ci.read_jobs(root))
     toolchains = [_SUBMODULES] if submodules.FILE in root.files else []
     toolchains += _find_projects(root, _hook_commands(checkout, root))
     toolchains += [_PRE_COMMIT] if _PRE_COMMIT.manifest in root.committed else []
@@ -120,7 +119,7 @@ def detect(checkout: Checkout) -> Detected:
         ),
         remote=_remote(checkout),
         signs=git.is_enabled("commit.gpgSign"),
-        jobs=jobs,
+        root=root,
     )
 
 

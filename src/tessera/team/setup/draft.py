@@ -11,7 +11,7 @@ import os
 import re
 import subprocess
 import textwrap
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
@@ -94,7 +94,7 @@ class SandboxPlan(Struct, frozen=True):
     is_wanted: bool = True
     backend: str | None = None  # None if the sandbox is not wanted, or does not work
     problem: str = ""  # why no backend works on this machine, and the remedies
-    registry_files: tuple[str, ...] = ()  # the user's package manager settings that hold credentials
+    registry_files: tuple[str, ...] = ()  # the user's package manager settings that may hold credentials
 
 
 class Draft(NamedTuple):
@@ -134,7 +134,7 @@ def default_programs() -> list[str]:
 
 
 def plan_sandbox(
-    wanted: bool | None, toolchains: Iterable[Toolchain], say: Callable[[str], object]
+    wanted: bool | None, toolchains: Sequence[Toolchain], say: Callable[[str], object]
 ) -> SandboxPlan:
     """Test the sandbox, unless `wanted` is False. If it is True, raise `SandboxUnavailable` on failure.
 
@@ -142,6 +142,8 @@ def plan_sandbox(
     """
     names = dict.fromkeys(name for toolchain in toolchains for name in toolchain.registry_files)
     files = tuple(f"~/{name}" for name in names if package_settings.has_credentials(Path.home() / name))
+    scripts = dict.fromkeys(name for toolchain in toolchains for name in toolchain.home_scripts)
+    files += tuple(f"~/{name}" for name in scripts if (Path.home() / name).exists())
     try:
         sandbox = Sandbox.open(config.Sandbox(enabled=wanted is not False), say)
     except SandboxUnavailable as error:

@@ -78,6 +78,8 @@ def _gradle(directory: Directory, manifest: str) -> Toolchain:
         program="java" if has_wrapper else "gradle",
         manifest=manifest,
         test_commands=(f"{program} test", f"{program} check", f"{program} build"),
+        registry_files=(".gradle/gradle.properties",),
+        home_scripts=(".gradle/init.d", ".gradle/init.gradle", ".gradle/init.gradle.kts"),
         covers=(*members, "buildSrc"),
     )
     return _with_check(toolchain, directory, f"{program} test", f"{program} assemble")
