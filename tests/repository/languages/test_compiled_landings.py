@@ -111,6 +111,7 @@ def test_a_known_failure_excuses_only_itself(project, sample, request, monkeypat
     land(project, **options)
     assert "(1)" in project.git("show", f"main:{sample.source}")
     assert "Removes tests" in outcome(project, "hidden")["why"]
+    assert "(2)" not in outcome(project, "hidden")["why"], "only the tests are to be restored"
 
 
 def test_the_first_tests_of_a_project_that_is_only_built_need_an_answer(project):

@@ -28,6 +28,7 @@ from tessera.repository.workspace.included_files import ignored_among
 FILES_SHOWN_MAX: Final = 50
 INVALID_CODE: Final = ")\n"  # in any language
 _LINK_MODE: Final = "120000"
+_LOSSES: Final = {Rule.REMOVED, Rule.SKIPPED}
 _UNSHOWN_RULES: Final = (Rule.SECRET, Rule.DEPENDENCIES, Rule.IGNORED, Rule.SCRATCH)  # content is not quoted
 _CONDITIONAL_SKIP: Final = r"(?i)skip(if|unless)|runif|importorskip"
 _PLACEHOLDER: Final = (
@@ -165,6 +166,12 @@ class Inspection:
             redacted = Change(path, self._redactor.redact(change.before), self._redactor.redact(change.after))
             if in_file <= about_edits and redacted == change:
                 lines = sorted({each.evidence for each in in_file})
+            elif {each.rule for each in in_file} <= _LOSSES and not re.search(TEST_FILES, path):
+                # As in Rust, the file's other edits may be the task's real work.
+                parts = dict.fromkeys(
+                    removed_tests.narrowed(redacted, each.detail) for each in sorted(in_file)
+                )
+                lines = [line for part in parts for line in part.lines.splitlines()]
             else:
                 lines = redacted.lines.splitlines()
             if lines:
