@@ -9,7 +9,6 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 import dateutil.tz
-import numpy
 import pytest
 
 import tessera
@@ -145,11 +144,15 @@ def with_note(record):
     return record
 
 
+class Float64(float):
+    """A subclass of `float`, as NumPy's is."""
+
+
 @pytest.mark.parametrize(
     ("hint", "value", "message"),
     [
         (str, Markup("<b>"), r"value: Markup would reach the task as str\. Pass str\(\.\.\.\)"),
-        (list[float], [numpy.float64(0.5)], r"value\[0\]: float64 would reach the task as float"),
+        (list[float], [Float64(0.5)], r"value\[0\]: Float64 would reach the task as float"),
         (Any, {"a": MappingProxyType({})}, "value.a: mappingproxy would reach the task as dict"),
         (dict[str, int], defaultdict(lambda: 1), "default of this defaultdict"),
         (datetime, BERLIN.replace(tzinfo=dateutil.tz.gettz("Europe/Berlin")), "dateutil .*ZoneInfo"),

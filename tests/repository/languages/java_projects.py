@@ -16,7 +16,8 @@ def junit_pom(name, surefire=""):
     plugins = ""
     for plugin in ("maven-resources-plugin", "maven-compiler-plugin", "maven-surefire-plugin"):
         versions = LIBRARIES.glob(f"maven-repo/org/apache/maven/plugins/{plugin}/*/*.jar")
-        version = max((path.parent.name for path in versions), key=lambda text: [*map(int, text.split("."))])
+        names = [path.parent.name for path in versions] or ["0"]  # `make test` installs no Maven
+        version = max(names, key=lambda text: [*map(int, text.split("."))])
         settings = f"<configuration>{surefire}</configuration>" if "surefire" in plugin else ""
         plugins += f"<plugin><artifactId>{plugin}</artifactId><version>{version}</version>{settings}</plugin>"
     junit = "<groupId>junit</groupId><artifactId>junit</artifactId><version>4.x</version>"
