@@ -126,6 +126,11 @@ class Repository:
         """The branch from which the target comes, and whose failing tests it is expected to share."""
         return self._base or self.branch
 
+    @property
+    def chosen_parent(self) -> str | None:
+        """`parent_branch`, or None if no branch has been chosen, as for a snapshot of a detached HEAD."""
+        return self._base or self._branch
+
     def without_tokens(self, env: Mapping[str, str]) -> dict[str, str]:
         """Return an environment without the forge's token, for a process that an agent controls."""
         return tokens.removed(self._forge, env, os.environ)

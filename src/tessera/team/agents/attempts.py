@@ -271,7 +271,7 @@ class Attempts:
                 should_stop=lambda: context.lost or context.stopping,
                 again=self.shared_worktree() is not None,
                 reuse=reuse,
-                target=repository.parent_branch,
+                target=repository.chosen_parent,
             )
         except SetupFailed as failure:
             is_stuck = not (has_work or call_in(context.lease.brief).after)
