@@ -167,5 +167,8 @@ def test_repeating_a_retry_starts_no_further_run(project, cli, stage):
     retried = project.store.requeue("a")
     scenario.fail(retried if stage == "task" else scenario.finish(retried))
     Repository(project.path, real_runtime())
+    if stage == "task":  # the first id also stands for its failed retry
+        assert "1 retried" in cli.run("retry", "a")
     assert "already" in cli.run("retry", "a", code=1)
-    assert "1 retried" in cli.paste(advice_in(cli.run("status"))[1])
+    if stage == "landing":
+        assert "1 retried" in cli.paste(advice_in(cli.run("status"))[1])
