@@ -98,7 +98,7 @@ def test_mavens_wrapper_continues_past_a_known_failure(root):
 @external
 @pytest.mark.parametrize(
     "files",
-    [CRASH, pytest.param(NO_REPORT, marks=slow), pytest.param(NO_COMPILE, marks=slow)],
+    [CRASH, NO_REPORT, NO_COMPILE],
     ids=["crash", "no-report", "no-compile"],
 )
 def test_a_known_failure_hides_no_other_error_of_maven(root, files):
