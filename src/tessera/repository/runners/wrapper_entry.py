@@ -1,4 +1,4 @@
-"""Start a wrapper in the check's environment, where Python finds no packages by itself.
+"""Start a wrapper in the check's environment, where Python's path has no packages.
 
 The arguments are the module of its language, the observers' directory, the real program, and its arguments.
 """

@@ -62,7 +62,7 @@ class Outcome(NamedTuple):
     code: int
     tests: list[Test] | None  # None if it has not reported any, as after a usage error
     only_tests_failed: bool = False  # nothing but failed `tests` explains `code`, so it may become 0
-    has_continued: bool = False  # it was told to continue past failed tests, and did
+    has_continued: bool = False  # it ignored failed tests on request, and ran the rest
 
 
 @dataclass(frozen=True)

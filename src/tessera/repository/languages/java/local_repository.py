@@ -1,7 +1,7 @@
 """Keep the project's own builds in the user's Maven repository from the check.
 
 `mvn install` copies a module there. A commit that no longer builds that module could then still use it. So
-the check gets a repository of links to everything else. A sandbox has a repository of its own.
+the check gets a repository of links to everything else. A sandbox has a private repository.
 """
 
 from __future__ import annotations

@@ -111,7 +111,7 @@ def has_known_failures(call: Call) -> bool:
 
 
 def after_ignoring_failures(code: int, tests: list[Test], *, is_complete: bool) -> Outcome:
-    """Return how a build would have ended, had it not been told to ignore the failures of tests.
+    """Return how a build would have ended, if it had not ignored the failures of tests.
 
     `is_complete` is True if `tests` is known to have everything that it has ignored.
     """

@@ -3,7 +3,7 @@
 //
 // An autoloader waits until PHPUnit's classes are available, and then attaches the listener for its version.
 // A test is *excused* if it already fails on the target branch. Its failure is removed from PHPUnit's result,
-// so PHPUnit decides by itself whether anything else has failed.
+// so PHPUnit still decides whether anything else has failed.
 
 namespace TesseraObserver {
     use PHPUnit\Runner\Version;

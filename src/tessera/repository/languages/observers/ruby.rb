@@ -5,8 +5,8 @@
 # RUBYOPT makes every Ruby process of the check load a copy of this file. So it must work on Ruby 2.7, and
 # leave other programs alone. It requires nothing, because even `json` could conflict with Bundler's version.
 #
-# A test is *excused* if it already fails on the target branch. Its runner is told that it was skipped, and
-# so decides by itself whether anything else has failed.
+# A test is *excused* if it already fails on the target branch. Its runner sees it as skipped, and
+# so still decides whether anything else has failed.
 module TesseraObserver
   File = ::File # tests replace these classes with fakes
   Dir = ::Dir
