@@ -132,6 +132,7 @@ def test_a_usage_limit_pauses_every_worker_of_the_account(project: Project) -> N
     assert "at its account's limit until" in invoke(project, "top")
     with draining(project, Agents(AGENT, account="shared")):
         project.task("plain", "say Done.")
+        project.store.edit_tasks(["plain"], priority=1)  # on a busy machine, "limited" is ready again too
         assert "done: plain" in project.run(*WORK, "--once", "--account", "spare")
         project.task("later", "say Done.")
         invoke(project, *printed.partition("sooner, run: tessera ")[2].splitlines()[0].split())
