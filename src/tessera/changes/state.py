@@ -1,13 +1,10 @@
-"""The state of a change. The lead's tools, the commands and the web UI only format what `state_of` returns.
+"""What people are shown of a change. The lead's tools, the commands and the web UI only format `state_of`.
 
-A *change* is a task for a coding agent, with its follow-up tasks: further *rounds* of work, and *landings*,
-which check and merge its branch. The *lead* is the agent that the user talks to.
+The stored `Change` says who has it and how it has ended. `Facts` about its task add what it waits for, and
+whether it needs the user. `lookups.py` collects those facts through a store's API, and `loading.py` in one
+transaction. Whether landed work is still in its branch is a question for `git_history/landed.py`.
 
-The change's `Chain` of tasks decides whether and how it has ended. `Facts` about its newest task decide what
-an unfinished change waits for, and whether it needs the user. `lookups.py` collects those facts through a
-store's API, and `loading.py` in one transaction. `git_history/landed.py` checks merged work against git.
-
-Why: docs/decisions/coding-agents.md#one-state-machine-follows-a-task
+Why: docs/decisions/coding-agents.md#a-change-is-one-task
 """
 
 from __future__ import annotations
@@ -15,15 +12,32 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Any, Final
+from typing import Final
 
-from tessera.changes.chains import STOPPED, Chain, Status
+from tessera.changes.change import Change, Ending, Phase
 from tessera.changes.problems import Kind, kind_of
 from tessera.changes.stored import Awaited, Checkpoint
 from tessera.queue.models import Question
 
 _NO_CHECKPOINT: Final = Checkpoint()
-_NOT_BLOCKING: Final = (None, Kind.DEPENDENCY, Kind.IDLE)
+
+
+class Status(StrEnum):
+    """The overall status of a change. The values appear in a team's run summary."""
+
+    LANDED = "landed"
+    MISSING = "not in the target"  # it landed, but git no longer shows it there
+    UNKNOWN = "of unknown outcome"  # its commit has not been fetched
+    UNCHANGED = "finished without changes"
+    KEPT = "left on its branch"
+    FAILED = "failed"  # including work that could not land
+    BLOCKED = "blocked"
+    WAITING = "waiting"  # for an answer, another task or a pull request
+    TO_DO = "to do"
+    REJECTED = "rejected"  # a person has decided that it must not land
+    CANCELLED = "cancelled"
+    DISMISSED = "dismissed"
+    REPLACED = "replaced"  # by a later task of the same issue or plan; the summary omits it
 
 
 class Stage(StrEnum):
@@ -37,7 +51,7 @@ class Stage(StrEnum):
     CHECKING = "checking"
     LANDED = "landed"
     UNCHANGED = "unchanged"
-    RETURNED = "returned"
+    RETURNED = "returned"  # with its work on a branch
     FAILED = "failed"
     REJECTED = "rejected"
     CANCELLED = "cancelled"
@@ -53,55 +67,58 @@ class Need(StrEnum):
     RETRY = "retry"  # it has failed, and was not dismissed
 
 
+UNFINISHED: Final = (Status.BLOCKED, Status.WAITING, Status.TO_DO)
+STOPPED: Final = (Status.FAILED, Status.REJECTED, Status.CANCELLED, Status.DISMISSED)
+_STATUS_OF: Final = {
+    Ending.LANDED: Status.LANDED,
+    Ending.UNCHANGED: Status.UNCHANGED,
+    Ending.KEPT: Status.KEPT,
+    Ending.REJECTED: Status.REJECTED,
+    Ending.DROPPED: Status.CANCELLED,
+    Ending.WITHDRAWN: Status.CANCELLED,
+    Ending.REPLACED: Status.REPLACED,
+    Ending.CLOSED_IN_PLAN: Status.REPLACED,
+}
+_STATUS_WITHOUT_ENDING: Final = {
+    "done": Status.UNCHANGED,
+    "dead": Status.FAILED,
+    "cancelled": Status.CANCELLED,
+}
 _FINAL_STAGE_OF: Final = {
     Status.LANDED: Stage.LANDED,
     Status.UNCHANGED: Stage.UNCHANGED,
-    Status.RETURNED: Stage.RETURNED,
+    Status.KEPT: Stage.RETURNED,
     Status.FAILED: Stage.FAILED,
     Status.REJECTED: Stage.REJECTED,
     Status.CANCELLED: Stage.CANCELLED,
     Status.DISMISSED: Stage.CANCELLED,
+    Status.REPLACED: Stage.CANCELLED,
 }
 FINAL_STAGES: Final = frozenset(_FINAL_STAGE_OF.values())
-_COUNTED_AS: Final = {
-    Stage.QUEUED: "ready",
-    Stage.LANDED: "done",
-    Stage.UNCHANGED: "done",
-    Stage.RETURNED: "done",
-    Stage.FAILED: "dead",
-    Stage.REJECTED: "cancelled",
-    Stage.CANCELLED: "cancelled",
-}
 
 
 @dataclass(frozen=True)
 class Facts:
-    """What the store shows about the newest round or landing of a change.
+    """What the store shows about the task of a change.
 
     Attributes:
+        task_state: Its state, such as "ready".
         questions: Its open questions, oldest first. They include the reports of problems.
         wait_reason: What it waits for if its state is `waiting`, such as "input".
-        checkpoint: The progress of its review or pull request, if it is a landing.
-        awaits_dependency: It needs another change, which has not landed yet.
-        has_failed_dependency: It needs a task that has failed, directly or through others.
-        is_withdrawn: Its issue was closed, or has lost its label.
-        is_replaced: That issue has a newer task.
+        checkpoint: The progress of its review or pull request, if it is landing.
+        is_dismissed: It has failed, and a person has decided not to retry it.
     """
 
+    task_state: str
     questions: Sequence[Question] = ()
     wait_reason: str | None = None
     checkpoint: Checkpoint = _NO_CHECKPOINT
-    awaits_dependency: bool = False
-    has_failed_dependency: bool = False
-    is_withdrawn: bool = False
-    is_replaced: bool = False
+    is_dismissed: bool = False
 
     @property
     def problem(self) -> Question | None:
-        """The newest report of something that the user must fix, such as a failing setup command."""
-        reports = (
-            question for question in reversed(self.questions) if kind_of(question) not in _NOT_BLOCKING
-        )
+        """The newest report of something that the user must fix, such as a failed dependency or setup."""
+        reports = (each for each in reversed(self.questions) if need_of(each) is Need.UNBLOCK)
         return next(reports, None)
 
     @property
@@ -112,26 +129,19 @@ class Facts:
 
 @dataclass(frozen=True)
 class State:
-    """The state of a change.
+    """What is shown of a change.
 
     Attributes:
         stage: Where it is, as the board and a job's tree show it.
-        status: How its newest round stands. Code that acts, as by deleting branches, goes by this.
-        counted_as: The nearest state of a plain task, such as "ready", for totals that include both.
+        status: The word that reports use.
         question: The open question to show.
         need: What the user should do about it, if anything.
     """
 
     stage: Stage
     status: Status
-    counted_as: str
     question: Question | None = None
     need: Need | None = None
-
-    @property
-    def shown_status(self) -> Status:
-        """The word that reports use. Landed work stays landed if a person stops its follow-up."""
-        return Status.LANDED if self.stage is Stage.LANDED and self.status in STOPPED else self.status
 
     @property
     def needs_user(self) -> bool:
@@ -139,21 +149,20 @@ class State:
         return self.need in (Need.ANSWER, Need.REVIEW, Need.UNBLOCK)
 
 
-def state_of(chain: Chain[Any], facts: Facts) -> State:
-    """Return the state of a change."""
-    if chain.is_still_landed:
-        return State(Stage.LANDED, _stopped_status(chain, facts), "done")
-    if facts.is_withdrawn and chain.status in STOPPED:
-        return State(Stage.CANCELLED, _stopped_status(chain, facts), "cancelled")
-    if stage := _FINAL_STAGE_OF.get(chain.status):
-        need = Need.RETRY if stage is Stage.FAILED else None
-        return State(stage, chain.status, _COUNTED_AS[stage], need=need)
-
+def state_of(change: Change, facts: Facts) -> State:
+    """Return what is shown of a change."""
+    if status := final_status(change, facts.task_state, is_dismissed=facts.is_dismissed):
+        return State(_FINAL_STAGE_OF[status], status, need=Need.RETRY if status is Status.FAILED else None)
     question = min(facts.questions, key=_rank, default=None)
-    stage = _stage_of_question(question) if question else _stage_without_question(chain, facts)
-    status = _unfinished_status(chain, facts)
-    counted_as = "leased" if chain.last.state == "leased" else _COUNTED_AS.get(stage, "waiting")
-    return State(stage, status, counted_as, question, _need(stage, status, question, facts))
+    stage = _stage_of_question(question) if question else _stage_without_question(change, facts)
+    return State(stage, _unfinished_status(facts), question, _need(stage, question, facts))
+
+
+def final_status(change: Change, task_state: str, *, is_dismissed: bool = False) -> Status | None:
+    """Return the status of a change that has ended, or else None."""
+    if change.ending is not None:
+        return _STATUS_OF[change.ending]
+    return Status.DISMISSED if is_dismissed else _STATUS_WITHOUT_ENDING.get(task_state)
 
 
 def need_of(question: Question) -> Need:
@@ -174,11 +183,11 @@ def _rank(question: Question) -> int:
     return {None: 0, Kind.IDLE: 1}.get(kind_of(question), 2)
 
 
-def _need(stage: Stage, status: Status, question: Question | None, facts: Facts) -> Need | None:
+def _need(stage: Stage, question: Question | None, facts: Facts) -> Need | None:
     """Return what an unfinished change needs from the user."""
     if question and need_of(question) is not Need.INSPECT:
         return need_of(question)
-    if status is Status.BLOCKED:
+    if facts.problem:
         return Need.UNBLOCK
     if facts.awaits_approval:
         return Need.REVIEW
@@ -191,35 +200,26 @@ def _stage_of_question(question: Question) -> Stage:
     return Stage.BLOCKED if need_of(question) is Need.UNBLOCK else Stage.NEEDS_YOU
 
 
-def _stage_without_question(chain: Chain[Any], facts: Facts) -> Stage:
-    task_state = chain.last.state
-    if task_state == "waiting" and facts.wait_reason == "input":
+def _stage_without_question(change: Change, facts: Facts) -> Stage:
+    if facts.wait_reason == "input" or facts.awaits_approval:
         return Stage.NEEDS_YOU
-    if chain.landing:
-        return _stage_of_landing(task_state, facts)
-    if task_state == "waiting" or facts.awaits_dependency:
+    if change.phase is Phase.LANDING:
+        return _stage_of_landing(facts)
+    if facts.task_state == "waiting":
         return Stage.BLOCKED
-    return Stage.WORKING if task_state == "leased" else Stage.QUEUED
+    return Stage.WORKING if facts.task_state == "leased" else Stage.QUEUED
 
 
-def _stage_of_landing(task_state: str, facts: Facts) -> Stage:
-    if facts.awaits_approval:
-        return Stage.NEEDS_YOU
-    if facts.checkpoint.lands_after and task_state == "ready":
+def _stage_of_landing(facts: Facts) -> Stage:
+    if facts.checkpoint.lands_after and facts.task_state == "ready":
         return Stage.CHECKING
     return Stage.IN_REVIEW if facts.checkpoint.is_in_review else Stage.CHECKING
 
 
-def _stopped_status(chain: Chain[Any], facts: Facts) -> Status:
-    if not facts.is_withdrawn:
-        return chain.status
-    return Status.REPLACED if facts.is_replaced else Status.CANCELLED
-
-
-def _unfinished_status(chain: Chain[Any], facts: Facts) -> Status:
-    if facts.has_failed_dependency or facts.problem:
+def _unfinished_status(facts: Facts) -> Status:
+    if facts.problem:
         return Status.BLOCKED
     awaits_forge = facts.checkpoint.pull_request_waits_for not in (None, Awaited.AGENT)
-    if chain.last.state == "ready" and (awaits_forge or facts.awaits_dependency):
-        return Status.WAITING  # although the store counts the task as ready
-    return chain.status
+    if facts.task_state == "waiting" or (facts.task_state == "ready" and awaits_forge):
+        return Status.WAITING
+    return Status.TO_DO

@@ -1,8 +1,7 @@
-"""The stored formats of a merge task's output and checkpoint. Do not rename their fields.
+"""The stored formats of the merge worker's result and checkpoint. Do not rename their fields.
 
-A merge task, also called a *landing*, checks, reviews and merges a coding agent's branch. Its output is an
-`Outcome`, and its `Checkpoint` is the progress that it saves between attempts. A *round* is one pass of the
-agent over the work, and a *lead* is the agent that delegated it.
+The merge worker reviews, checks and merges the branch of a change. Its `Checkpoint` is the progress that it
+saves in one *round*: one pass of the agent over the work, and one try at landing it.
 """
 
 from __future__ import annotations

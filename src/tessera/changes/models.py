@@ -1,0 +1,99 @@
+"""The requests and responses of the operations on changes."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta
+
+from tessera.changes.change import Change, Phase
+from tessera.changes.events import AnyEvent
+from tessera.core.limits import PAGE_MAX
+from tessera.core.models import NULL, After, Answer, Document, KnownId, Limit, Model, Name, Token
+from tessera.queue.models import Receipt, TaskView
+
+
+class AskChange(Model, frozen=True):
+    """A request for one change, by the id of any of its tasks."""
+
+    task_id: KnownId
+
+
+class AskChanges(Model, frozen=True):
+    """A request to list changes, oldest first. Each appears once, with its newest task."""
+
+    queue: Name | None = None
+    phase: Phase | None = None
+    unfinished: bool = False
+    """List only the changes whose tasks have not ended."""
+    task_ids: Annotated[list[KnownId], Meta(max_length=PAGE_MAX)] | None = None
+    """List only the changes of these tasks. An id that is not a change's is ignored."""
+    after: After = 0
+    limit: Limit = 100
+
+
+class AdvanceChange(Model, frozen=True):
+    """A request to apply an event to a change."""
+
+    task_id: KnownId
+    event: AnyEvent
+    fencing_token: Token | None = None
+    """The token of the task's lease. Only the events `redirected` and `stopped` can do without one."""
+    output: Document = NULL
+    """The agent's output, with the event `submitted`."""
+    round: int | None = None
+    """Reject the event unless the change is still in this round."""
+
+
+class Round(Answer, frozen=True):
+    """What is recorded of one round. A value is null until the change has left that phase."""
+
+    number: int
+    task_id: str
+    """The task in which the round ran. It differs from the change's id after a retry."""
+    worker: str | None = None
+    """The worker that ran the agent."""
+    output: Document = NULL
+    """The agent's output. Only the newest one has its diff."""
+    agent: Document = NULL
+    """The agent's last checkpoint."""
+    landing: Document = NULL
+    """The merge worker's last checkpoint."""
+    why: str | None = None
+    """Why another round followed."""
+
+
+class StoredChange(Answer, frozen=True):
+    """A change with its newest task. In a list, that task's `brief` is null, and `rounds` is empty."""
+
+    change: Change
+    task: TaskView
+    title: str
+    task_ids: list[str]
+    """The ids of all its tasks, oldest first: each retry has its own."""
+    checkpoint: Document = NULL
+    """The checkpoint of the current phase."""
+    rounds: list[Round] = []
+
+    @property
+    def has_ended(self) -> bool:
+        """True if nothing more happens, unless a person retries the change or follows it up."""
+        return self.task.state in ("done", "dead", "cancelled")
+
+
+class Changes(Answer, frozen=True):
+    """A page of changes. Pass `next` as `after` for the following page."""
+
+    changes: list[StoredChange]
+    next: int | None = None
+
+
+class Advanced(Answer, frozen=True):
+    """The result of an event."""
+
+    task_id: str
+    """The task that has the change now. It is a new one if the event has started a follow-up."""
+    state: str
+    """The state of that task."""
+    receipt: Receipt | None = None
+    """The receipt of the result, if the change is now delivered."""
