@@ -22,21 +22,21 @@ if TYPE_CHECKING:
 def find_change(store: Tessera, task_id: str) -> StoredChange | None:
     """Return a task's change. Return None if it is not a coding task, was removed, or cannot be read."""
     with suppress(Forbidden, InvalidState, NotFound, ScopeDenied):
-        return store.change(task_id)
+        return store.code_change(task_id)
     return None
 
 
 def newest_change(store: Tessera, task_id: str) -> StoredChange:
     """Return a task's change or, if that was followed up, its last follow-up."""
-    found = store.change(task_id)
+    found = store.code_change(task_id)
     while found.change.followed_by and (follow_up := find_change(store, found.change.followed_by)):
         found = follow_up
     return found
 
 
 def all_changes(store: Tessera, queue: str, **filters: Any) -> Iterator[StoredChange]:
-    """Yield the changes of a queue that match the filters of `Tessera.changes`, oldest first."""
-    return all_items(store.changes, queue=queue, limit=PAGE_MAX, **filters)
+    """Yield the changes of a queue that match the filters of `Tessera.code_changes`, oldest first."""
+    return all_items(store.code_changes, queue=queue, limit=PAGE_MAX, **filters)
 
 
 def unlanded_rounds(store: Tessera, found: StoredChange) -> list[Round]:

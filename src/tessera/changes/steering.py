@@ -30,7 +30,7 @@ def tell(store: Tessera, task_id: str, text: str, name: str) -> str:
     store.note(checked(text), found.task.task_id, worker=name, kind="message")
     # A worker saves its result and then checks for messages. With the opposite order here, one of the two
     # always notices the other.
-    return delivery(store.change(found.task.task_id))
+    return delivery(store.code_change(found.task.task_id))
 
 
 def delivery(found: StoredChange) -> str:
@@ -75,7 +75,7 @@ def redirect(store: Tessera, found: StoredChange, event: events.Redirected) -> s
         )
     has_stopped = found.task.state in ("dead", "cancelled")
     task_id = _requeued(store, found) if has_stopped else found.task.task_id
-    return store.advance_change(task_id, event, round=found.change.round).task_id
+    return store.advance_code_change(task_id, event, round=found.change.round).task_id
 
 
 def redo(store: Tessera, task_id: str, comment: str, name: str) -> str:
@@ -109,7 +109,7 @@ def retry(store: Tessera, task_id: str, advice: str, name: str) -> None:
 def stop(store: Tessera, task_id: str, ending: Ending, reason: str) -> bool:
     """Cancel a change, and record why. Return False if it has ended, or is just moving its target branch."""
     with suppress(InvalidState):
-        store.advance_change(task_id, events.Stopped(ending, reason))
+        store.advance_code_change(task_id, events.Stopped(ending, reason))
         return True
     return False
 

@@ -25,7 +25,7 @@ _held: Final[WeakKeyDictionary[Context, StoredChange]] = WeakKeyDictionary()
 
 def hold(context: Context) -> StoredChange:
     """Read the change of a task that was just claimed, and limit the context to its current phase."""
-    found = context.store.change(context.lease.task_id)
+    found = context.store.code_change(context.lease.task_id)
     handover = context.handover
     questions = [each for each in handover.questions if each.asked_at >= found.change.since]
     context.handover = replace(handover, questions=questions)
@@ -51,5 +51,7 @@ def inputs_of(lease: Lease, change: Change) -> list[Input]:
 def report(event: AnyEvent, output: Any = None) -> HandOn:
     """Return the handler's outcome that applies `event`, which ends the lease. `output` is the agent's."""
     return HandOn(
-        lambda store, task_id, token: store.advance_change(task_id, event, fencing_token=token, output=output)
+        lambda store, task_id, token: store.advance_code_change(
+            task_id, event, fencing_token=token, output=output
+        )
     )
