@@ -1,22 +1,22 @@
 """Data types for a code review: the commit under review, verdicts and line comments.
 
-A `Review` is stored in the checkpoint (saved state) of a *landing*: the task that checks and merges an
-agent's branch. A reviewer, who is an agent or a person, gives a `Verdict`. If it requests changes, the author
-gets another *round* of work.
+The merge worker stores a `Review` in its checkpoint (saved state). A reviewer, who is an agent or a person,
+gives a `Verdict`. If it requests changes, the author gets another *round* of work.
 """
 
 from __future__ import annotations
 
+from enum import StrEnum
 from typing import Any, Final, Literal
 
-from msgspec import Struct
+from msgspec import Struct, to_builtins
 
 from tessera.changes.reviews import diffs
 from tessera.changes.reviews.display import one_line
 from tessera.core.documents import lenient
 from tessera.core.errors import InvalidRequest
 
-CHECKPOINT_KEY: Final = "review"  # in the checkpoint of a landing
+CHECKPOINT_KEY: Final = "review"  # in the merge worker's checkpoint
 APPROVE: Final = "approve"
 REJECT: Final = "reject"
 REQUEST_CHANGES: Final = "request-changes"
@@ -122,6 +122,39 @@ class Revision(Struct, frozen=True, omit_defaults=True):
         )
 
 
+class AwaitsAgent(Struct, frozen=True, tag="awaits-agent"):
+    """The reviewer agent has yet to give its verdict, or the merge worker to act on it."""
+
+    failures: int = 0  # of the agent
+
+
+class AwaitsCheck(Struct, frozen=True, tag="awaits-check"):
+    """The check must pass before a person is asked, or before a reviewer that was stopped runs again."""
+
+    failures: int = 0
+
+
+class AwaitsPerson(Struct, frozen=True, tag="awaits-person"):
+    """A person has been asked, and the merge worker has not yet acted on their answer."""
+
+
+class Approved(Struct, frozen=True, tag="approved"):
+    """The commit may land."""
+
+    approvers: tuple[str, ...]  # first an agent, then a person
+
+
+ReviewPhase = AwaitsAgent | AwaitsCheck | AwaitsPerson | Approved
+
+
+class Person(StrEnum):
+    """Whether a person has been asked about a commit. They then decide, even if the settings change."""
+
+    NOT_ASKED = "not-asked"
+    ASKED = "asked"
+    ASKED_FOR_LACK_OF_CHECK = "asked-for-lack-of-check"  # they need not decide once a check is set
+
+
 class Review(Struct, frozen=True, omit_defaults=True):
     """The state of one commit's code review. The merge worker saves it between attempts."""
 
@@ -132,25 +165,42 @@ class Review(Struct, frozen=True, omit_defaults=True):
     onto: str  # the target's commit that the diff starts from
     digest: str  # of the complete diff
     packed_diff: str
-    authors: tuple[str, ...]  # the ids of the user's task and of the tasks that have continued it
+    authors: tuple[str, ...]  # the ids of the change, of its tasks, and of those whose work it includes
     summary: str = ""  # by the author
     includes: tuple[str, ...] = ()  # the subjects of other tasks' unlanded commits, which the diff covers
     is_repeat: bool = False  # a person may have seen an earlier diff of this task
     reviewer: str = ""  # the agent's program and model
     verdict: Verdict | None = None  # the agent's
-    failures: int = 0  # of the agent
     escalation: str = ""  # why a person decides in place of the agent
-    was_asked: bool = False  # a person has to decide, even if the settings change
-    approvers: tuple[str, ...] = ()  # set once the commit may land
+    phase: ReviewPhase = AwaitsAgent()
+    person: Person = Person.NOT_ASKED
     description: str = ""  # of the task
     earlier_comments: tuple[str, ...] = ()  # why each earlier round was sent back, oldest first
     revision: Revision | None = None
-    lacks_check: bool = False  # a person was asked because no check is set, and need not be once one is
     author: str = ""  # the agent, with its model
-    awaits_check: bool = False  # a person, or a reviewer that was stopped, is asked once the check has passed
     check: str = ""  # what it has shown, if it ran before a person was asked
     attempt: str = ""  # such as "1 of 2", if only one of several attempts may land
     merged_bases: tuple[str, ...] = ()  # commits of the target's base, whose changes the diff omits
+
+    @property
+    def approvers(self) -> tuple[str, ...]:
+        """Who has approved the commit. Empty until it may land."""
+        return self.phase.approvers if isinstance(self.phase, Approved) else ()
+
+    @property
+    def failures(self) -> int:
+        """How often the reviewer agent has failed, while its verdict is outstanding."""
+        return self.phase.failures if isinstance(self.phase, AwaitsAgent | AwaitsCheck) else 0
+
+    @property
+    def was_asked(self) -> bool:
+        """True if a person has been asked about the commit."""
+        return self.person is not Person.NOT_ASKED
+
+    @property
+    def lacks_check(self) -> bool:
+        """True if a person has been asked only because no check is set."""
+        return self.person is Person.ASKED_FOR_LACK_OF_CHECK
 
     @property
     def facts(self) -> dict[str, str]:
@@ -208,5 +258,21 @@ def without_diff(checkpoint: Any) -> Any:
 
 
 def review_in(checkpoint: Any) -> Review | None:
-    """Return the review in a merge task's saved state (`checkpoint`), or None if it has none."""
-    return lenient.convert(checkpoint, Review, key=CHECKPOINT_KEY)
+    """Return the review in the merge worker's `checkpoint`, or None if it has none."""
+    saved = checkpoint.get(CHECKPOINT_KEY) if isinstance(checkpoint, dict) else None
+    return lenient.convert(_with_phase(saved), Review) if isinstance(saved, dict) else None
+
+
+def _with_phase(saved: dict[str, Any]) -> dict[str, Any]:
+    """Convert the flags that version 0.9 stored in place of `phase` and `person`."""
+    failures = saved.get("failures", 0)
+    phase: ReviewPhase = AwaitsAgent(failures)
+    person = Person.NOT_ASKED
+    if saved.get("was_asked"):
+        phase = AwaitsPerson()
+        person = Person.ASKED_FOR_LACK_OF_CHECK if saved.get("lacks_check") else Person.ASKED
+    if saved.get("awaits_check"):
+        phase = AwaitsCheck(failures)
+    if saved.get("approvers"):
+        phase = Approved(saved["approvers"])
+    return {"phase": to_builtins(phase), "person": person} | saved

@@ -4,9 +4,9 @@ The stage gets a `Candidate`, an agent's finished branch, before the merge queue
 *check* (the project's test command) if a person has yet to decide, and `candidate.checked` is then set. The
 check also runs while the agent reviews. If it fails, the agent is stopped until the check passes.
 
-Each commit is merged by its own task, which also stores the review: the diff, the agent's verdict and the
-approvers. A person gives a verdict by answering a question on that task. A new commit gets a new task, so no
-approval carries over, unless the agent has only replied to a comment (see `candidate.with_reply`).
+Each round stores its own review: the diff, the agent's verdict and the approvers. A person gives a verdict by
+answering a question of that round. No approval carries over to the next round, unless the agent has only
+replied to a comment (see `candidate.with_reply`).
 
 Why: docs/decisions/coding-agents.md#a-review-is-a-question-about-one-commit
 """
@@ -23,7 +23,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from tessera.changes.names import Cause
+from tessera.changes.change import Cause
 from tessera.changes.reviews import questions
 from tessera.changes.reviews.diffs import Diff
 from tessera.changes.reviews.display import one_line, revealed
@@ -32,19 +32,23 @@ from tessera.changes.reviews.verdicts import (
     CHECKPOINT_KEY,
     REJECT,
     REQUEST_CHANGES,
+    AwaitsAgent,
+    AwaitsCheck,
     Comment,
+    Person,
     Review,
     Verdict,
 )
 from tessera.changes.stored import Checked, Refused
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened
-from tessera.landing.lifecycle import checkpoint
+from tessera.landing.lifecycle import checkpoint, held_change
 from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed
 from tessera.landing.lifecycle.work import fitted
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
 from tessera.landing.review import preview, unchecked
+from tessera.landing.review.decision import Next, Situation, decide
 from tessera.landing.review.preview import GaveUp, Limited, Reviewer, ReviewFailed
 from tessera.repository import blockers, transcript
 from tessera.repository.blockers import Blocked
@@ -107,8 +111,8 @@ class ReviewStage:
         """
         review = candidate.saved_review()
         if review and candidate.checked:
-            if review.awaits_check and self._needs_agent(review):
-                _save(candidate.context, replace(review, awaits_check=False))
+            if self._was_stopped(review):
+                _save(candidate.context, replace(review, phase=AwaitsAgent(review.failures)))
                 return Postponed()  # the merge queue must not wait for the agent
             return self._decide(candidate, replace(review, check=_result_text(candidate.checked)))
         early = EarlyCheck(self._check, candidate)
@@ -119,7 +123,7 @@ class ReviewStage:
             self._say(f"the review was stopped, because the check fails: {candidate.title}")
             stopped = candidate.saved_review()
             assert stopped is not None
-            _save(candidate.context, replace(stopped, awaits_check=True))
+            _save(candidate.context, replace(stopped, phase=AwaitsCheck(stopped.failures)))
             outcome = None
         finally:
             early.close(is_needed=outcome is None)
@@ -139,13 +143,12 @@ class ReviewStage:
         if review is not None and (objection := self._objection(candidate, review)):
             return objection
         if review and review.lacks_check and not (self._lacks_check or _answer(candidate.context, review)):
-            review = replace(review, lacks_check=False, was_asked=False)
+            review = replace(review, phase=AwaitsAgent(), person=Person.NOT_ASKED)
             if not (self._settings.person or self._reviewers or review.reviewer):
                 checkpoint.save(candidate.context, CHECKPOINT_KEY, None)
                 return None
             _save(candidate.context, review)
-        is_checked_first = review and review.awaits_check and self._needs_agent(review)
-        if is_checked_first and not self._workspaces.repository.uses_pull_requests:
+        if review and self._was_stopped(review) and not self._workspaces.repository.uses_pull_requests:
             return None
         if review is None or self._needs_agent(review) or not self._git.is_ancestor(review.onto, onto):
             prepared = self._prepare(candidate, review, early)
@@ -163,6 +166,10 @@ class ReviewStage:
     def _needs_agent(self, review: Review) -> bool:
         return bool(self._reviewers) and not (review.verdict or review.escalation)
 
+    def _was_stopped(self, review: Review) -> bool:
+        """Return True if the reviewer agent was stopped, because the check failed."""
+        return isinstance(review.phase, AwaitsCheck) and self._needs_agent(review)
+
     def _prepare(self, candidate: Candidate, saved: Review | None, early: EarlyCheck) -> Review | Outcome:
         """Save the branch's diff for review, and run the reviewer agent if its verdict is still needed."""
         context = candidate.context
@@ -174,15 +181,10 @@ class ReviewStage:
             ) as trial:
                 if not isinstance(trial, preview.Preview):
                     return trial
-                review = trial.review
-                if saved is not None and saved.digest == review.digest:
-                    review = replace(saved, onto=review.onto)
-                elif saved is not None:
-                    review = replace(review, failures=saved.failures, was_asked=saved.was_asked)
-                    review = replace(review, lacks_check=saved.lacks_check)
-                    review = replace(review, is_repeat=review.is_repeat or saved.was_asked)
+                review = _continued(saved, trial.review) if saved else trial.review
                 if review.approvers and self._needs_agent(review):  # the settings have gained the agent
-                    review = replace(review, approvers=(), was_asked=False)  # a person's answer still counts
+                    # A person's answer still counts.
+                    review = replace(review, phase=AwaitsAgent(), person=Person.NOT_ASKED)
                 _save(context, review)
                 if not self._needs_agent(review):
                     return review
@@ -250,7 +252,7 @@ class ReviewStage:
             failures = review.failures + 1
             cause = shortened(transcript.current().redact(str(error)), ESCALATION_BYTES_MAX)
             if failures < FAILURES_MAX:
-                _save(context, replace(review, failures=failures))
+                _save(context, replace(review, phase=AwaitsAgent(failures)))
                 blockers.resolve(context)
                 self._say(f"review failed (will be retried): {candidate.title}: {cause}")
                 return Postponed(RETRY_SECONDS * failures)
@@ -261,36 +263,28 @@ class ReviewStage:
 
     def _decide(self, candidate: Candidate, review: Review) -> Outcome | None:
         """Approve the branch, send it back or ask a person, as the verdict and the settings require."""
-        needs_person = self._settings.person or self._lacks_check
-        if review.approvers and (review.was_asked or not needs_person):
-            return None
-        review = replace(review, approvers=())  # the agent's approval was enough under earlier settings
-        verdict = review.verdict
-        rounds = candidate.causes.count(Cause.REVIEWER)
-        approvers = [f"{review.reviewer}, reviewer agent"] if verdict and verdict.decision == APPROVE else []
-        if verdict and not approvers and not review.was_asked:
-            if rounds < self._settings.rounds:
-                why = _feedback_text(verdict, f"The reviewer {review.reviewer}", review.diff)
-                return NeedsChanges(why, Cause.REVIEWER)
-            escalation = f"The reviewer still requests changes after {rounds} round{'s' * (rounds != 1)}."
-            review = replace(review, escalation=escalation)
-        if approvers and not (needs_person or review.was_asked or Cause.PERSON in candidate.causes):
-            self._approve(candidate, review, approvers)
-            return None
-        return self._ask_person(candidate, review, approvers)
-
-    def _ask_person(self, candidate: Candidate, review: Review, approvers: list[str]) -> Outcome | None:
-        """Apply a person's approval, or else ask for it. Without pull requests, the check must pass first."""
         answer = _answer(candidate.context, review)
-        if answer is not None and answer[0].decision == APPROVE:
-            self._approve(candidate, review, [*approvers, answer[1]])
+        situation = Situation(
+            requires_person=self._settings.person,
+            lacks_check=self._lacks_check,
+            rounds_max=self._settings.rounds,
+            causes=candidate.causes,
+            may_ask=bool(candidate.checked) or self._workspaces.repository.uses_pull_requests,
+            approved_by=answer[1] if answer and answer[0].decision == APPROVE else None,
+        )
+        review, step = decide(review, situation)
+        if step is Next.PASS:
             return None
-        if not (candidate.checked or self._workspaces.repository.uses_pull_requests):
-            _save(candidate.context, replace(review, awaits_check=True))
-            return None
-        if self._lacks_check and not (self._settings.person or review.was_asked):
-            review = replace(review, lacks_check=True)
-        _save(candidate.context, replace(review, was_asked=True, awaits_check=False))
+        if step is Next.SEND_BACK:
+            assert review.verdict is not None
+            why = _feedback_text(review.verdict, f"The reviewer {review.reviewer}", review.diff)
+            return NeedsChanges(why, Cause.REVIEWER)
+        _save(candidate.context, review)
+        if step is Next.APPROVE:
+            self._say(f"approved by {shortened(' and '.join(review.approvers), 300)}: {candidate.title}")
+        return self._question(candidate, review) if step is Next.ASK else None
+
+    def _question(self, candidate: Candidate, review: Review) -> NeedsApproval:
         command = questions.command_for(review.authors[0])
         notice = f"needs review: {shortened(candidate.title, 100)} ({review.diff.size}): {command}"
         if review.why_person:
@@ -321,9 +315,13 @@ class ReviewStage:
             why += "\n\n" + _feedback_text(review.verdict, f"The reviewer {review.reviewer}", review.diff)
         return NeedsChanges(why, Cause.PERSON)
 
-    def _approve(self, candidate: Candidate, review: Review, approvers: list[str]) -> None:
-        _save(candidate.context, replace(review, approvers=tuple(approvers), awaits_check=False))
-        self._say(f"approved by {shortened(' and '.join(approvers), 300)}: {candidate.title}")
+
+def _continued(saved: Review, fresh: Review) -> Review:
+    """Return the review of a new trial merge. Verdicts stay valid only if its diff is the same."""
+    if saved.digest == fresh.digest:
+        return replace(saved, onto=fresh.onto)
+    is_repeat = fresh.is_repeat or saved.was_asked
+    return replace(fresh, phase=AwaitsAgent(saved.failures), person=saved.person, is_repeat=is_repeat)
 
 
 def _result_text(checked: Checked) -> str:
@@ -336,7 +334,8 @@ def _result_text(checked: Checked) -> str:
 
 
 def _answer(context: Context, review: Review) -> tuple[Verdict, str] | None:
-    return preview.answer_to(context.store, context.lease.task_id, review)
+    since = held_change.change_of(context).since  # an earlier round may have had the same commit
+    return preview.answer_to(context.store, [context.lease.task_id], review, since)
 
 
 def _save(context: Context, review: Review) -> None:

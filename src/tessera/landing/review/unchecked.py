@@ -1,7 +1,6 @@
 """Have a person approve each change if nothing tests it, unless they have stated that there are no tests.
 
-The *check* is the command that tests a branch before it is merged, and a *landing* is the task that merges
-it.
+The *check* is the command that tests a branch before it is merged.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ def is_missing(landing: Landing, forge: Forge | None = None) -> bool:
 
 
 def release(store: Tessera, queue: str) -> None:
-    """Resume the landings in `queue` that have waited for a person because there was no check."""
+    """Resume the changes in `queue` that have waited for a person because there was no check."""
     with suppress(TesseraError):  # this key may not answer, so they continue after a person's verdict
         for question in list(blockers.all_open_questions(store, queue)):
             review = question.purpose == "review" and review_in(store.handover(question.task_id).checkpoint)
