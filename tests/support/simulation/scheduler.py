@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from itertools import count
 from random import Random
 from threading import Thread as RealThread
+from typing import Any
 from unittest.mock import patch
 
 from tessera.core.limits import SECOND_US
@@ -83,6 +84,14 @@ def unsimulated() -> Iterator[None]:
         _current.runner = runner
 
 
+def _get_without_lock(descriptor: Any, instance: object, owner: type | None = None) -> Any:
+    """Read a cached property as Python 3.12 does. In 3.11, a thread that waits in one blocks all others."""
+    if instance is None:
+        return descriptor
+    value = instance.__dict__[descriptor.attrname] = descriptor.func(instance)
+    return value
+
+
 class Scheduler:
     """Passes one turn from thread to thread. A thread keeps the turn until it waits."""
 
@@ -114,6 +123,7 @@ class Scheduler:
             patch("threading._allocate_lock", lambda: Latch() if _current.runner else threading.Lock()),
             patch("threading._time", lambda: self.now if _current.runner else real_time()),
             patch("queue.SimpleQueue", queue._PySimpleQueue),
+            patch("functools.cached_property.__get__", _get_without_lock),
         ):
             _current.runner = self._main
             try:

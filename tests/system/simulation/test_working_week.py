@@ -50,12 +50,11 @@ class Calendar(NamedTuple):
 
 SHORT = Calendar(workdays=1, days=2, hour=15 * MINUTE)
 FULL = Calendar(workdays=5, days=7, hour=HOUR)
-FULL_MARKS = [pytest.mark.costly, pytest.mark.timeout(2_400)]  # its threads take turns, slowly under load
 
 
 @long_runs.cases("seed", *range(20))
 @pytest.mark.parametrize(
-    "calendar", [pytest.param(SHORT, id="short"), pytest.param(FULL, id="full", marks=FULL_MARKS)]
+    "calendar", [pytest.param(SHORT, id="short"), pytest.param(FULL, id="full", marks=pytest.mark.costly)]
 )
 def test_a_week(tmp_path, monkeypatch, calendar, seed):
     monkeypatch.setattr(joining, "POLL_SECONDS", 40)
