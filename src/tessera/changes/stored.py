@@ -12,9 +12,9 @@ from enum import StrEnum
 from typing import Any, Final, get_args
 
 import msgspec
-from msgspec import Struct
+from msgspec import Struct, field
 
-from tessera.changes.reviews.verdicts import Review
+from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, AwaitsAgent, Review, review_in
 
 BRANCH_PREFIX: Final = "tessera-pr/"
 UNCOMMITTED: Final = " (uncommitted)"  # after a branch's name, for the files on that branch as a target
@@ -99,7 +99,7 @@ class Landed(Struct, frozen=True, omit_defaults=True):
 
 
 class SentBack(Struct, frozen=True):
-    """The branch could not be merged, and a new task was enqueued for an agent to fix it."""
+    """The result of a workflow's landing whose branch needs a repair, which gets the id `sent_back_as`."""
 
     sent_back_as: str
     branch: str
@@ -122,15 +122,14 @@ class Accepted(Struct, frozen=True):
     landed: None = None
 
 
-Outcome = Landed | SentBack | Refused | Accepted  # the output of a merge task
+Outcome = Landed | SentBack | Refused | Accepted  # the output of a workflow's landing
 
 
 class Record(Struct, frozen=True, omit_defaults=True):
     """A task's pull request, and the feedback on it that has already been handled.
 
-    When the pull request needs changes, the agent gets a new task whose input holds the feedback and this
-    record. Delivering the feedback and marking it as handled are thus one atomic write, so a crash cannot
-    lose feedback or deliver it twice.
+    When the pull request needs changes, one event starts the next round with the feedback and this record.
+    A crash therefore cannot lose feedback, or deliver it twice.
     """
 
     branch: str
@@ -172,33 +171,36 @@ class Advance(Struct, frozen=True, omit_defaults=True):
     tip: str  # the batch's last commit
     check: str | None = None  # the command that has passed on `tip`
     only_ticks: bool = False
-    file_count: int | None = None  # between `base` and `commit`; only for a lead's change
+    file_count: int | None = None  # between `base` and `commit`
     files: tuple[str, ...] = ()  # the first of them
     tested: Tested = Tested()
 
 
 class Checkpoint(Struct, frozen=True):
-    """The saved progress of a task in a team.
+    """The saved progress of a change's current phase.
 
-    A task that runs an agent sets `program` and `model`. A task that merges the agent's branch sets the
-    other fields.
+    An agent's worker sets `program` and `model`. The merge worker sets the other fields.
     """
 
     program: str = ""
     model: str | None = None
     awaits_reviewer: bool = False  # matters only until the review is saved
-    review: Review | None = None
+    saved_review: dict[str, Any] | None = field(default=None, name="review")
     pull_request: Publication | None = None
     advance: Advance | None = None
     lands_after: str = ""  # the title of a branch with the same files, for which the landing has waited
-    why_unreviewed: str = ""  # why a lead's change has no reviewer agent
+    why_unreviewed: str = ""  # why the change has no reviewer agent
+
+    @property
+    def review(self) -> Review | None:
+        """The review of this round's commit, if one has begun."""
+        return review_in({CHECKPOINT_KEY: self.saved_review})
 
     @property
     def is_in_review(self) -> bool:
-        """True if the landing waits for a reviewer agent, or has yet to act on its verdict."""
-        if self.review is None:
-            return self.awaits_reviewer
-        return not (self.review.approvers or self.review.awaits_check or self.review.was_asked)
+        """True if the change waits for a reviewer agent, or the merge worker has yet to act on a verdict."""
+        review = self.review
+        return isinstance(review.phase, AwaitsAgent) if review else self.awaits_reviewer
 
     @property
     def pull_request_waits_for(self) -> Awaited | None:
@@ -207,7 +209,7 @@ class Checkpoint(Struct, frozen=True):
 
 
 def outcome_in(output: Any) -> Outcome | None:
-    """Decode the output of a merge task. Return None if it has another shape."""
+    """Decode the output of a workflow's landing. Return None if it has another shape."""
     for kind in get_args(Outcome) if isinstance(output, dict) else ():
         with suppress(msgspec.ValidationError):
             outcome: Outcome = msgspec.convert({"branch": "", "into": ""} | output, kind)

@@ -1,4 +1,4 @@
-"""Read and write a merge task's checkpoint, the JSON state that survives between attempts.
+"""Read and write the merge worker's checkpoint, the JSON state that survives between a round's attempts.
 
 Each step of the merge has its own key.
 """
@@ -14,17 +14,17 @@ import msgspec
 if TYPE_CHECKING:
     from tessera.worker import Context
 
-# A merge task can run its review and its check in two threads, and both save values.
+# The merge worker can run its review and its check in two threads, and both save values.
 _locks: Final[WeakKeyDictionary[Context, threading.Lock]] = WeakKeyDictionary()
 
 
 def read(context: Context, key: str) -> Any:
-    """Return the value saved under `key` in the merge task's checkpoint, or None."""
+    """Return the value saved under `key` in the checkpoint, or None."""
     return _current(context).get(key)
 
 
 def save(context: Context, key: str, value: Any) -> None:
-    """Save `value` under `key`, so that later attempts of this merge task can read it.
+    """Save `value` under `key`, so that later attempts in this round can read it.
 
     Other keys are kept. All saved values together are limited to 64 KiB.
     """

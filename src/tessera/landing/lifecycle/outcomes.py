@@ -1,7 +1,7 @@
-"""The outcomes of trying to merge a branch. Final outcomes are stored as the merge task's output.
+"""The outcomes of trying to merge a branch. `Pipeline` turns the final ones into events of the change.
 
-The merge task is also called a *landing*. The *check* is the command that a branch must pass, and the *gates*
-are the rules that find weakened tests and secrets. The final outcomes are defined in `tessera.changes`.
+The *check* is the command that a branch must pass, and the *gates* are the rules that find weakened tests and
+secrets.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from tessera.changes.names import Cause
+from tessera.changes.change import Cause
 from tessera.changes.stored import Accepted, Landed, Record, Refused
 from tessera.core.purposes import Purpose, Subject
 

@@ -1,20 +1,16 @@
-"""Describe an agent's branch and commit in a task's output, for the merge queue and dependent tasks.
-
-`Work` is that description. If the branch is sent back to an agent, `Returned` adds the reason. It is stored
-in the `brief` (the input) of the follow-up task, which is called a new *round*.
-"""
+"""Describe an agent's branch and commit, its `Work`, in its output. Dependent tasks and workflows read it."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from typing import Annotated, Any, Final
+from typing import Any, Final
 
 import msgspec
 
-from tessera.changes.names import RETURNED, Cause, short_title
+from tessera.changes.change import RETURNED, Work
+from tessera.changes.names import short_title
 from tessera.changes.reviews import diffs
-from tessera.changes.stored import Record
 from tessera.core.errors import Forbidden, ScopeDenied
 from tessera.library import Tessera
 from tessera.queue.models import Outcome
@@ -26,45 +22,6 @@ DIFF_CHARS_MAX: Final = 200_000
 DIFF_BYTES_MAX: Final = 400_000
 FILES_BYTES_MAX: Final = 200_000
 COMMITS_MAX: Final = 100
-CommitId = Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{4,64}$")]
-
-
-class Work(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A task's branch and commit, with the details needed to build on that commit or merge it."""
-
-    branch: str
-    commit: CommitId
-    base: CommitId | None = None  # the commit of the target from which the task started
-    other_bases: tuple[CommitId, ...] = ()  # the bases of merged work, if `base` does not contain them
-    includes: tuple[CommitId, ...] = ()  # finished commits of other tasks that were merged into this one
-    message: str = ""  # the commit message under which the work lands
-
-    @property
-    def bases(self) -> list[str]:
-        """The commits from which this branch, and any task branches merged into it, were started."""
-        return [commit for commit in (self.base, *self.other_bases) if commit]
-
-
-class Returned(Work, frozen=True, omit_defaults=True):
-    """A branch that was returned for changes instead of being merged, with the reason.
-
-    It is stored in the input of the task that must make the changes.
-    """
-
-    why: str = ""
-    times: int = 0  # how often the work has been sent back
-    task: str = ""  # the id of the user's original task
-    summary: str = ""  # the agent's first summary of the work
-    causes: tuple[str, ...] = ()  # the `Cause` of each time; earlier releases recorded none
-    pull_request: Record | None = None
-    failed: tuple[CommitId, ...] = ()  # the commits of earlier rounds that failed the check or CI
-    requests: tuple[str, ...] = ()  # the `why` of each redo, which also applies to later rounds
-    is_moved: bool = False  # to another agent, which starts its own conversation
-
-    @property
-    def cause(self) -> str:
-        """The `Cause` of this round."""
-        return self.causes[-1] if self.causes else Cause.MERGE_QUEUE
 
 
 def output_of(store: Tessera, task: Outcome) -> Any:
@@ -93,22 +50,11 @@ def work_in(output: Any) -> Work | None:
         return None
 
 
-def split_brief(brief: Any) -> tuple[Any, Returned | None]:
-    """Split `brief`, the task's input, into the user's original input and details of rejected work.
-
-    When a reviewer or the merge queue rejects a branch, a new task is created to fix it. For that task, the
-    second value names the branch and the reason. For any other task, it is None.
-    """
-    try:
-        returned = msgspec.convert(brief[RETURNED], Returned)
-    except (KeyError, TypeError, msgspec.ValidationError):
-        return brief, None
-    return {name: value for name, value in brief.items() if name != RETURNED}, returned
-
-
-def returned_in(brief: Any) -> Returned | None:
-    """Return the rejected work that the task with this input must fix, or None in a task's first round."""
-    return split_brief(brief)[1]
+def own_input(brief: Any) -> Any:
+    """Return a task's input without the record of unlanded work, which a workflow adds to a repair."""
+    if not isinstance(brief, dict):
+        return brief
+    return {name: value for name, value in brief.items() if name != RETURNED}
 
 
 def title_of(title: str, brief: Any) -> str:
@@ -117,7 +63,7 @@ def title_of(title: str, brief: Any) -> str:
     If the title was generated from a multi-line text in `brief` (the task's input), only the first line of
     that text is shown.
     """
-    return short_title(title, split_brief(brief)[0])
+    return short_title(title, own_input(brief))
 
 
 def output_for(git: Git, work: Work, answer: str, redact: Callable[[str], str]) -> dict[str, Any]:

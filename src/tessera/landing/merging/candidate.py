@@ -1,8 +1,7 @@
 """The `Candidate`: an agent's finished branch, as the steps that review and merge it see it.
 
-The task that runs those steps is the *landing*. If it sends the work back, the agent gets another *round*,
-and a new landing follows. An agent that was sent comments may only reply, and change nothing. The new landing
-then inherits the review, the check and the approvals of the previous one, as a `Reply`.
+An agent that was sent comments may only reply, and change nothing. That round then inherits the review, the
+check and the approvals of the previous one, as a `Reply`.
 """
 
 from __future__ import annotations
@@ -15,24 +14,29 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tessera.changes.names import Cause
+from tessera.changes.change import Cause, Change, Work
+from tessera.changes.lookups import find_change, latest_output, unlanded_rounds
+from tessera.changes.models import Round, StoredChange
+from tessera.changes.names import derived_id
 from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, Review, review_in
-from tessera.changes.stored import REMOVES_FILES, Checked
+from tessera.changes.stored import REMOVES_FILES, Checked, Record
 from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
 from tessera.core.purposes import Subject
 from tessera.landing.dependencies import own_change
 from tessera.landing.gates import findings
 from tessera.landing.lifecycle import checkpoint, delivery, pull_request_state, team_tasks
-from tessera.landing.lifecycle.pull_request_state import inherited
-from tessera.landing.lifecycle.work import Work, returned_in, stored_output, work_in
-from tessera.queue.models import TaskView
+from tessera.landing.lifecycle.held_change import held
+from tessera.landing.lifecycle.work import title_of, work_in
+from tessera.library import Tessera
+from tessera.queue.models import Question, TaskView
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.permissions.rules import ALLOW
-from tessera.worker import Context
+from tessera.worker import Context, Failed
 
-_REPLY_KEY: Final = "reply"  # in the landing's checkpoint
+REDUNDANT_KEY: Final = "redundant"  # in the checkpoint
+_REPLY_KEY: Final = "reply"
 
 
 class Reply(Struct, frozen=True):
@@ -48,11 +52,15 @@ class Reply(Struct, frozen=True):
 class Candidate:
     """An agent's finished branch that is waiting to be merged."""
 
-    task: TaskView  # the task that produced the branch
-    output: dict[str, Any]  # that task's output
+    task: TaskView  # the change's own task; for a workflow's landing, the call that produced the branch
+    output: dict[str, Any]  # of the agent, in this round
     work: Work
     title: str
-    context: Context  # of the landing task
+    context: Context
+    change: Change
+    change_id: str  # the id that the user knows the work by; in a workflow, that of the first call
+    rounds: tuple[Round, ...]  # whose work lands with it, oldest first; the last is this one
+    task_ids: tuple[str, ...]  # of the tasks that have worked on it, oldest first; the last is the leased one
     is_redundant: bool = False  # the target branch got the same changes in another way
     reply: Reply | None = None
     checked: Checked | None = None  # set once its merge has passed the check, if there is one, and the gates
@@ -63,8 +71,14 @@ class Candidate:
 
         There is then no branch to merge. The task only has to be accepted, and ticked in its plan file.
         """
-        is_empty = delivery.is_empty(self.output) and inherited(self.task) is None
-        return is_empty or self.is_redundant or team_tasks.UNCHANGED in self.context.lease.brief
+        is_empty = self.change.work is None or delivery.is_empty(self.output)
+        return self.is_redundant or (is_empty and self.pull_request is None)
+
+    @property
+    def pull_request(self) -> Record | None:
+        """The pull request that an earlier round has opened."""
+        returned = self.change.returned
+        return returned.pull_request if returned else None
 
     @property
     def answer(self) -> str:
@@ -73,17 +87,25 @@ class Candidate:
 
     @property
     def is_withdrawn(self) -> bool:
-        """True if its merge task has lost its lease, or the worker is stopping."""
+        """True if its task has lost its lease, or the worker is stopping."""
         return self.context.lost or self.context.stopping
 
     @property
     def causes(self) -> tuple[str, ...]:
         """The reasons why this work was returned to its agent for changes, one per earlier round."""
-        returned = returned_in(self.task.brief)
+        returned = self.change.returned
         if returned is None:
             return ()
         # Earlier releases counted the rounds without recording their causes.
-        return (Cause.MERGE_QUEUE,) * (returned.times - len(returned.causes)) + returned.causes
+        return (Cause.MERGE_QUEUE,) * (self.change.round - len(returned.causes)) + returned.causes
+
+    def all_questions(self) -> list[Question]:
+        """Read the questions of all rounds and phases, oldest first."""
+        questions: list[Question] = []
+        for task_id in self.task_ids:
+            with suppress(NotFound):
+                questions += self.context.store.questions(task_id).questions
+        return questions
 
     def saved_review(self) -> Review | None:
         """Read the review of the branch's commit. Return None if none has begun."""
@@ -109,15 +131,56 @@ class Candidate:
         return own_change.excluded_commits(self.context.store, repository, self.task, self.work, tip)
 
 
+def load(context: Context) -> Candidate:
+    """Return the work of the change that the merge worker holds. Raise `Failed` if it is not stored."""
+    store = context.store
+    found = held(context)
+    change = found.change
+    source = find_change(store, change.source) if change.source else found
+    output = latest_output(source) if source else {}
+    if source is None or not output:
+        raise Failed(f"nothing to merge: {change.source or change.change_id} has not submitted any work")
+    rounds, task_ids = _workflow_rounds(store, found) if change.source else (found.rounds, found.task_ids)
+    first_calls = change.returned.tasks if change.returned else ()
+    change_id = first_calls[0] if first_calls else source.change.change_id
+    title = found.title.removeprefix(team_tasks.TITLE_PREFIX) if change.source else found.title
+    return Candidate(
+        source.task,
+        output,
+        change.work or Work(branch="", commit=""),
+        title_of(title, source.task.brief) or change_id,
+        context,
+        change,
+        change_id,
+        tuple(rounds),
+        tuple(task_ids),
+        is_redundant=bool(checkpoint.read(context, REDUNDANT_KEY)),
+    )
+
+
+def _workflow_rounds(store: Tessera, found: StoredChange) -> tuple[list[Round], list[str]]:
+    """Return the rounds and task ids of a workflow's work, which has a call and a landing for each round."""
+    rounds = []
+    task_ids = []
+    for each in unlanded_rounds(store, replace(found, rounds=[])):
+        landing = find_change(store, derived_id("land", each.task_id))
+        task_ids += [each.task_id, *(landing.task_ids if landing else ())]
+        rounds.append(
+            replace(each, landing=landing.rounds[-1].landing) if landing and landing.rounds else each
+        )
+    earlier_ids = [task_id for task_id in dict.fromkeys(task_ids) if task_id not in found.task_ids]
+    return rounds, [*earlier_ids, *found.task_ids]
+
+
 def with_reply(repository: Repository, candidate: Candidate) -> Candidate:
     """Return `candidate`, with its `reply` and its earlier commit message if its agent has only replied."""
-    returned = returned_in(candidate.task.brief)
+    returned = candidate.change.returned
     if candidate.is_unchanged or not returned or returned.cause not in (Cause.COMMENTS, Cause.PULL_REQUEST):
         return candidate
     reply = lenient.convert(candidate.context.handover.checkpoint, Reply, key=_REPLY_KEY)
-    if reply is None and _adds_nothing(repository, candidate.work, returned.commit):
-        with suppress(NotFound):  # retention has removed the earlier round
-            reply = _inherit(candidate)
+    has_history = len(candidate.rounds) > 1
+    if reply is None and has_history and _adds_nothing(repository, candidate.work, returned.commit):
+        reply = _inherit(candidate)
     if reply is None:
         return candidate
     return dataclasses.replace(candidate, reply=reply, work=replace(candidate.work, message=reply.message))
@@ -141,23 +204,18 @@ def _adds_nothing(repository: Repository, work: Work, given: str) -> bool:
 
 
 def _inherit(candidate: Candidate) -> Reply:
-    """Copy the previous landing's results to this one."""
+    """Copy the previous round's results to this one."""
     context = candidate.context
-    store = context.store
     work = candidate.work
-    previous_task = store.task(team_tasks.attempts_of(candidate.task)[-2], follow=True)
-    previous_landing = store.task(team_tasks.landing_id(previous_task.task_id), follow=True)
-    handover = store.handover(previous_landing.task_id)
-    saved = handover.checkpoint
-    previous_work = work_in(stored_output(store, previous_task.task_id)) or work
+    previous = candidate.rounds[-2]
+    saved = previous.landing
+    previous_work = work_in(previous.output) or work
     reply = lenient.convert(saved, Reply, key=_REPLY_KEY) or Reply(previous_work.message)
-    for question in handover.questions:
-        if (question.task_id, question.purpose, question.answer) == (
-            previous_landing.task_id,
-            "landing",
-            ALLOW,
-        ):
-            reply = replace(reply, allowed=(*reply.allowed, risks_in(question.subject or {})))
+    for question in candidate.all_questions():
+        subject = question.subject or {}
+        is_allowed = question.purpose == "landing" and question.answer == ALLOW
+        if is_allowed and subject.get("branch") == previous_work.branch:  # each round has its own branch
+            reply = replace(reply, allowed=(*reply.allowed, risks_in(subject)))
     if state := pull_request_state.read(saved):
         reply = replace(reply, checked=state.checked)
     if review := review_in(saved):

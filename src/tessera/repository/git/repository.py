@@ -1,9 +1,8 @@
 """A team's entry point to git: the user's checkout, Tessera's private clone and the remote.
 
 The *target* is the branch from which tasks start, and into which their work is merged. `landing` is the
-section of `swarm.toml` about that. A task that a *lead* (the agent that the user talks to) delegates is a
-`Change`. It can have its own target, even the user's uncommitted files, and `toward` returns the repository
-for that.
+section of `swarm.toml` about that. A change's `Merge` can name its own target, even the user's uncommitted
+files, and `toward` returns the repository for that.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from tessera.changes.calls import Change
+from tessera.changes.assignments import Merge
 from tessera.changes.git_history import reflog
 from tessera.changes.git_history.reader import Reader
 from tessera.changes.problems import Kind
@@ -86,22 +85,22 @@ class Repository:
         # What the user can do if the target branch is gone
         self._without_target = f"restart with another branch as `into` under [landing] in {FILE}"
 
-    def toward(self, change: Change | None) -> Repository:
-        """Return the repository as a lead's `change` sees it: with its own target and no remote.
+    def toward(self, merge: Merge) -> Repository:
+        """Return the repository as a change sees it. One that names its own target has no remote.
 
-        A target that has been renamed since the change was delegated is followed.
+        A target that has been renamed since the change was added is followed.
         """
-        if change is None:
+        if not merge.target:
             return self
-        target = reflog.current_name(Reader(self.checkout.git_dir), change.target, change.last_rename)
+        target = reflog.current_name(Reader(self.checkout.git_dir), merge.target, merge.last_rename)
         local = copy.copy(self)
         local.landing = replace(self.landing, into=target, push=None, force=False, tick=False)
         local.remote = None
         local.uses_pull_requests = False
         local._branch = target
-        local._base = change.base
+        local._base = merge.base
         local._without_target = "have the lead move the task with `tell`"
-        if change.is_uncommitted:
+        if merge.is_uncommitted:
             local.is_uncommitted = True
             local.landing = replace(local.landing, strategy="squash", sign=False)
             local.signs = False
