@@ -1,7 +1,6 @@
-"""Ask git which branch a change is merged into, and whether its commits are still there.
+"""Ask git which branch a change is merged into, and whether its work is still there.
 
-A *change* is a task for a coding agent. It *lands* when its work is merged, which can happen once in each
-*round* of work. The repository is that of the *lead*, the agent that the user talks to.
+The repository is that of the *lead*, the agent that the user talks to.
 """
 
 from __future__ import annotations
@@ -9,12 +8,10 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from tessera.changes.calls import Change
-from tessera.changes.chains import Chain
+from tessera.changes.assignments import Merge
 from tessera.changes.git_history import landed, reflog
 from tessera.changes.git_history.reader import HEADS, Unreadable, reader_of
-from tessera.changes.stored import Landed
-from tessera.models import TaskView
+from tessera.changes.models import StoredChange
 
 
 class Branches:
@@ -23,30 +20,38 @@ class Branches:
     def __init__(self, directory: str) -> None:
         self.git = reader_of(Path(directory))
 
-    def target_of(self, change: Change | None) -> str | None:
-        """Return the current name of the branch in which a change lands."""
-        if change is None or self.git is None:
-            return change.target if change else None
-        return reflog.current_name(self.git, change.target, change.last_rename)
-
-    def is_gone(self, change: Change) -> bool:
-        """Return True if a change's branch is deleted, or if no worktree has the files that it continues."""
-        ref = f"{HEADS}{self.target_of(change)}"
+    def target_of(self, merge: Merge) -> str:
+        """Return the current name of the branch in which a change lands, or "" if that is unknown."""
+        if self.git is None:
+            return merge.target
+        if merge.target:
+            return reflog.current_name(self.git, merge.target, merge.last_rename)
         with suppress(Unreadable):
-            if self.git and change.is_uncommitted:
+            return self.git.head()[1]
+        return ""
+
+    def is_gone(self, merge: Merge) -> bool:
+        """Return True if a change's branch is deleted, or if no worktree has the files that it continues."""
+        if self.git is None or not merge.target:
+            return False
+        ref = f"{HEADS}{self.target_of(merge)}"
+        with suppress(Unreadable):
+            if merge.is_uncommitted:
                 return not self.git.run("for-each-ref", "--format=%(worktreepath)", ref).strip()
-            return self.git is not None and ref not in self.git.refs(ref)
+            return ref not in self.git.refs(ref)
         return False
 
-    def is_checked_out(self, change: Change) -> bool:
+    def is_checked_out(self, merge: Merge) -> bool:
         """Return True if the lead's checkout is on the branch in which a change lands."""
         with suppress(Unreadable):
-            return self.git is not None and self.git.head()[1] == self.target_of(change)
+            return self.git is not None and self.git.head()[1] == self.target_of(merge)
         return False
 
-    def verdicts(self, chain: Chain[TaskView]) -> dict[Landed, landed.Verdict]:
-        """Look for the commit of each round of a task that has landed, oldest first."""
-        task_ids = [task.task_id for task in chain.tasks]
-        rounds = {(merged.outcome.landed, *task_ids): merged.outcome for merged in chain.landed_rounds}
-        by_ids = landed.in_own_branches(self.git, rounds, is_their_repository=True)
-        return {outcome: by_ids.get(ids, landed.Verdict(outcome.landed)) for ids, outcome in rounds.items()}
+    def verdict(self, found: StoredChange) -> landed.Verdict:
+        """Look for the work of a change that has landed."""
+        outcome = found.change.landed
+        if outcome is None:
+            return landed.NOT_RECORDED
+        ids = tuple(found.task_ids)
+        verdicts = landed.in_own_branches(self.git, {ids: outcome}, is_their_repository=True)
+        return verdicts.get(ids, landed.Verdict(outcome.landed))

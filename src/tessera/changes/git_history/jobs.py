@@ -1,6 +1,6 @@
 """Check the commits of a job's tasks against git, for the trees that commands and the web UI show.
 
-A *job* is the set of tasks that an agent has delegated in one conversation or for one task. The store says
+A *job* is a set of tasks that belong together, such as those that a lead has delegated. The store says
 which of them have *landed* (been merged), but the user may have rewritten or reverted those commits since.
 """
 
@@ -38,10 +38,8 @@ def checked(job: TeamJob, git: Reader | None) -> TeamJob:
 
 
 def _checked(task: TeamTask, verdicts: list[landed.Verdict]) -> TeamTask:
+    if verdicts and landed.shown_stage(task.stage, verdicts[-1]) == MISSING:
+        return replace(task, commits=[], stage=MISSING, note=f"It {verdicts[-1].detail}")
     if task.branch.endswith(UNCOMMITTED):
         return replace(task, commits=[], note=task.note or "In your files, uncommitted")
-    task = replace(task, commits=[verdict.commit for verdict in verdicts if verdict.commit])
-    # Only the last commit decides, because a retry replaces the earlier ones.
-    if verdicts and landed.shown_stage(task.stage, verdicts[-1]) == MISSING:
-        return replace(task, stage=MISSING, note=f"It {verdicts[-1].detail}")
-    return task
+    return replace(task, commits=[verdict.commit for verdict in verdicts if verdict.commit])

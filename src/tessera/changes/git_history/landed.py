@@ -1,8 +1,8 @@
 """Check whether the work that the store lists as landed is still in its branch. Every report uses this.
 
 Work has *landed* once the merge queue has merged it, but the user may then rebase, revert or delete the
-branch. `presence.py` searches git's history and returns a `Finding`. This module chooses the branches to
-search, and turns the findings into a `Verdict` for each task.
+branch. `presence.py` searches git's history and returns a `Finding`, and `applied.py` examines uncommitted
+files. This module chooses where to search, and returns a `Verdict` for each change.
 
 Why: docs/decisions/coding-agents.md#landed-is-checked-against-git
 """
@@ -16,19 +16,19 @@ from functools import cache, cached_property, lru_cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from tessera.changes.chains import Status
-from tessera.changes.git_history import presence, reflog
+from tessera.changes.git_history import applied, presence, reflog
 from tessera.changes.git_history.presence import Finding, Presence, Wanted
 from tessera.changes.git_history.reader import HEADS, Reader, Unreadable
-from tessera.changes.stored import Landed
+from tessera.changes.state import Status
+from tessera.changes.stored import UNCOMMITTED, Landed
 from tessera.core.grouping import group_by
 
 COMMIT_CHARS: Final = 8
 MISSING: Final = "missing"  # replaces the stage `landed` if the work has left its branch
 FETCHED_REFS: Final = "refs/tessera/fetched/"  # in the user's repository
 _BRANCHES_MAX: Final = 20  # the newest branches in which work has landed are searched
-TaskIds = tuple[str, ...]  # of a user's task, its requeues and its rounds
-Landings = Mapping[TaskIds, Landed | None]  # None if retention has removed the outcome
+TaskIds = tuple[str, ...]  # by which commit messages may name a change, such as `StoredChange.task_ids`
+Landings = Mapping[TaskIds, Landed | None]  # None if an old release's retention has removed the outcome
 _find = lru_cache(maxsize=_BRANCHES_MAX)(presence.find)  # pages and `top` ask again every few seconds
 
 
@@ -59,6 +59,11 @@ class Verdict(NamedTuple):
         return Status.UNKNOWN if self.is_unknown else Status.MISSING
 
 
+NOT_RECORDED: Final = Verdict(
+    None, "has no recorded outcome since retention, and no commit names it", is_unknown=True
+)
+
+
 def shown_stage(stage: str, verdict: Verdict | None) -> str:
     """Return a change's stage, after checking landed work against git's `verdict`."""
     return MISSING if stage == "landed" and verdict and not verdict.commit else stage
@@ -70,12 +75,19 @@ def fetched_ref(remote: str, branch: str) -> str:
 
 
 def in_branch(
-    git_dir: Path, branch: str, landings: Landings, remote: str | None = None
+    git_dir: Path, branch: str, landings: Landings, remote: str | None = None, *, in_files: bool = False
 ) -> dict[TaskIds, Verdict]:
-    """Look for each task's work in `branch`, which is pushed to `remote`. Raise `Unreadable` if git fails."""
-    applied = _applied(landings)
-    landings = {ids: landed for ids, landed in landings.items() if ids not in applied}
+    """Look for each task's work in `branch`, which is pushed to `remote`. Raise `Unreadable` if git fails.
+
+    With `in_files`, the branch's uncommitted files count as a part of it.
+    """
     search = _Search(Reader(git_dir), remote)
+    verdicts = {
+        ids: _applied_verdict(search.git, landed, branch, in_files=in_files)
+        for ids, landed in landings.items()
+        if landed and landed.is_uncommitted
+    }
+    landings = {ids: landed for ids, landed in landings.items() if ids not in verdicts}
     findings = search.in_branch(branch, landings) or search.at(search.git.head()[0], landings)
     origins = search.in_own_branches(
         {
@@ -84,7 +96,7 @@ def in_branch(
             if landed and landed.into != branch and findings[ids].commit is None
         }
     )
-    return applied | {
+    return verdicts | {
         ids: _verdict(branch, outcome, findings[ids], origins.get(ids)) for ids, outcome in landings.items()
     }
 
@@ -98,7 +110,11 @@ def in_own_branches(
     """
     if git is None:
         return {}
-    verdicts = _applied(landings)
+    verdicts = {
+        ids: _applied_verdict(git, landed, landed.into.removesuffix(UNCOMMITTED), in_files=True)
+        for ids, landed in landings.items()
+        if landed.is_uncommitted
+    }
     committed = [ids for ids in landings if ids not in verdicts]
     for remote, group in group_by(committed, lambda ids: landings[ids].pushed_to).items():
         with suppress(Unreadable):
@@ -115,13 +131,11 @@ def in_own_branches(
     return verdicts
 
 
-def _applied(landings: Landings) -> dict[TaskIds, Verdict]:
-    """Return the work that went into the user's files. Git has no record of what they did with it."""
-    return {
-        ids: Verdict(outcome.landed)
-        for ids, outcome in landings.items()
-        if outcome and outcome.is_uncommitted
-    }
+def _applied_verdict(git: Reader, landed: Landed, branch: str, *, in_files: bool) -> Verdict:
+    """Look for work that went into the user's files."""
+    if applied.is_absent(git, landed.landed, branch, in_files=in_files):
+        return Verdict(None, "was applied to uncommitted files, and is not there", is_lost=in_files)
+    return Verdict(landed.landed)
 
 
 def _verdict(
@@ -133,9 +147,7 @@ def _verdict(
     if finding.commit:
         return Verdict(None, f"was reverted by {finding.commit[:COMMIT_CHARS]}")
     if landed is None:
-        return Verdict(
-            None, "has no recorded outcome since retention, and no commit names it", is_unknown=True
-        )
+        return NOT_RECORDED
     home, at_home = origin or (landed.into, finding if landed.into == branch else Finding(Presence.UNCLEAR))
     is_elsewhere = at_home.presence is Presence.PRESENT
     landed_text = f"landed in {home if is_elsewhere else landed.into} as {landed.landed[:COMMIT_CHARS]}"
