@@ -1,6 +1,6 @@
-"""List and resume the tasks that are blocked by a failed dependency.
+"""List the tasks that are blocked by a failed dependency.
 
-When a task's direct dependency fails, the task waits until the dependency is requeued or a person tells it to
+When a task's direct dependency fails, the task waits until the dependency is retried or a person tells it to
 run anyway. Tasks further downstream keep waiting for their own dependencies.
 
 A blocked task waits on an open question, whose `subject["task"]` is the id of the failed dependency.
@@ -9,33 +9,40 @@ Answering that question resumes it. A *join* is a placeholder task that only wai
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
+from tessera.changes.change import Ending, Phase
+from tessera.changes.lookups import find_change
 from tessera.changes.names import JOIN_KIND
-from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.grouping import group_by
-from tessera.core.limits import SECOND_US
-from tessera.core.needs import RECHECK, RUN
-from tessera.core.runtime import Runtime
-from tessera.landing.lifecycle import resolution
+from tessera.core.needs import RUN
 from tessera.landing.lifecycle.team_tasks import read_title, tasks_in
 from tessera.library import Tessera
 from tessera.queue.models import Question, QueueCounts
 from tessera.repository import blockers
 
-RESUME_INTERVAL_US: Final = SECOND_US
-RESUME_IDLE_FACTOR: Final = 20  # the pause after a search, as a multiple of its duration
-RESUME_PAUSE_US_MAX: Final = 10 * SECOND_US
+_FAILURES: Final = {"dead": "failed", "cancelled": "was cancelled"}
+_LANDING_FAILURES: Final = {"dead": "could not land", "cancelled": "had its landing cancelled"}
+
+
+@dataclass(frozen=True)
+class Failure:
+    """A dependency that has ended without delivering its work."""
+
+    task_id: str
+    failure: str  # completes "which …"
+    retry_id: str | None  # for `tessera retry`; None if the same work would fail again
 
 
 @dataclass
 class Blockage:
     """A failed task, and the tasks that cannot start because of it."""
 
-    dependency: resolution.Dependency
+    dependency: Failure
     question: Question  # the open question of the first blocked task
     task_ids: list[str] = field(default_factory=list)  # direct dependents first; without joins
     join_ids: list[str] = field(default_factory=list)
@@ -52,15 +59,24 @@ class Blockage:
         return ("retry", retry_id) if retry_id else self.run_anyway
 
 
-def may_run_anyway(questions: Iterable[Question]) -> bool:
-    """Return True if a person chose to run a task despite its failed dependency.
+def failure_of(store: Tessera, task_id: str) -> Failure | None:
+    """Describe how a dependency that blocks others has ended. Return None if it has since been retried."""
+    found = find_change(store, task_id)
+    if found is None:
+        state = "dead"
+        with suppress(Forbidden, NotFound, ScopeDenied):
+            state = store.task(task_id, follow=True).state
+        return Failure(task_id, _FAILURES[state], task_id) if state in _FAILURES else None
+    change = found.change
+    if change.ending is Ending.UNCHANGED:
+        return Failure(change.change_id, "changed nothing", None)
+    if change.ending is Ending.REJECTED:
+        return Failure(change.change_id, "a person refused to land", None)
+    failure = (_LANDING_FAILURES if change.phase is Phase.LANDING else _FAILURES).get(found.task.state)
+    return Failure(change.change_id, failure, change.change_id) if failure else None
 
-    That choice is the answer "run" to one of the task's `questions`.
-    """
-    return any(asked.purpose == "dependency" and asked.answer == RUN for asked in questions)
 
-
-def describe(store: Tessera, failed: resolution.Dependency) -> str:
+def describe(store: Tessera, failed: Failure) -> str:
     """Return a text such as 'needs "Add the model", which failed'."""
     return f'needs "{read_title(store, failed.task_id)}", which {failed.failure}'
 
@@ -77,9 +93,7 @@ def read(store: Tessera, queues: Sequence[str] | None = None) -> list[Blockage]:
 
     Without `queues`, all queues are searched. Each blocked task is listed once.
     """
-    failed_with_questions = [
-        (failed, questions) for failed, questions in _parked(store, queues) if failed is not None
-    ]
+    failed_with_questions = list(_parked(store, queues))
     if not failed_with_questions:
         return []
     names = queues or [name for name, counts in store.counts().queues.items() if counts.waiting]
@@ -91,7 +105,7 @@ def read(store: Tessera, queues: Sequence[str] | None = None) -> list[Blockage]:
     seen = {question.task_id for _, questions in failed_with_questions for question in questions}
     blockages: dict[str, Blockage] = {}
     for failed, questions in failed_with_questions:
-        blockage = blockages.setdefault(failed.retry_id or failed.task_id, Blockage(failed, questions[0]))
+        blockage = blockages.setdefault(failed.task_id, Blockage(failed, questions[0]))
         reached = [question.task_id for question in questions if question.task_id in waiting]
         for task_id in reached:  # grows while it is traversed
             is_join = waiting[task_id].kind == JOIN_KIND
@@ -102,20 +116,8 @@ def read(store: Tessera, queues: Sequence[str] | None = None) -> list[Blockage]:
     return list(blockages.values())
 
 
-def resume(store: Tessera, queues: Sequence[str] | None = None) -> None:
-    """Resume the blocked tasks whose failed dependency has since been requeued.
-
-    Stop silently if the API key lacks permission.
-    """
-    with suppress(Forbidden, ScopeDenied):
-        for failed, questions in _parked(store, queues):
-            for question in questions if failed is None else ():
-                with suppress(InvalidState, NotFound):  # another worker or a person was faster
-                    store.answer(question.question_id, RECHECK)
-
-
 class Monitor:
-    """Finds and resumes tasks that are blocked by a failed dependency. Cheap enough to poll."""
+    """Finds the tasks that are blocked by a failed dependency. Cheap enough to poll."""
 
     def __init__(self, store: Tessera, queues: Sequence[str] | None = None) -> None:
         self._store = store
@@ -123,8 +125,6 @@ class Monitor:
         self._found: list[Blockage] = []
         # The queues' task counts at the last search. While they are the same, it is not repeated.
         self._read_at: dict[str, QueueCounts] | None = None
-        self._resumed_at: dict[str, QueueCounts] | None = None
-        self._resume_after_us = 0
 
     def read(self) -> list[Blockage]:
         """Return each failed dependency together with the tasks that it blocks."""
@@ -143,31 +143,9 @@ class Monitor:
         blocked = sum(len(each.task_ids) + len(each.join_ids) for each in self.read())
         return blocked > 0 and blocked == sum(each.waiting for each in counts)
 
-    def resume_if_due(self, runtime: Runtime) -> None:
-        """Resume the tasks whose failed dependency has been requeued.
 
-        Calls are throttled to one per second, or fewer if the store is slow.
-        """
-        started_us = runtime.elapsed_us()
-        if started_us < self._resume_after_us:
-            return
-        self._resume_after_us = started_us + RESUME_INTERVAL_US
-        counts = self._store.counts().queues
-        if counts != self._resumed_at:
-            resume(self._store, self._queues)
-            self._resumed_at = counts
-            pause_us = RESUME_IDLE_FACTOR * (runtime.elapsed_us() - started_us)
-            self._resume_after_us += min(pause_us, RESUME_PAUSE_US_MAX)
-
-
-def _parked(
-    store: Tessera, queues: Sequence[str] | None
-) -> Iterator[tuple[resolution.Dependency | None, list[Question]]]:
-    """Group the blocked tasks' open questions by the failed dependency that they ask about.
-
-    Yield `(dependency, questions)` pairs. `dependency` is None if it has since recovered, for example by
-    being requeued.
-    """
+def _parked(store: Tessera, queues: Sequence[str] | None) -> Iterator[tuple[Failure, list[Question]]]:
+    """Group the blocked tasks' open questions by the failed dependency that they ask about."""
     open_questions = (
         question for queue in queues or (None,) for question in blockers.all_open_questions(store, queue)
     )
@@ -178,7 +156,4 @@ def _parked(
     )
     by_dependency = group_by(dependency_questions, lambda question: question.subject["task"])
     for task_id, questions in by_dependency.items():
-        dependency = resolution.resolve(store, task_id) or resolution.Dependency(
-            task_id, resolution.State.FAILED, failure="failed"
-        )
-        yield dependency if dependency.state is resolution.State.FAILED else None, questions
+        yield failure_of(store, task_id) or Failure(task_id, "had failed", None), questions

@@ -3,10 +3,9 @@
 These commits come from the task's dependencies, its subtasks, an interrupted attempt, or a branch that was
 returned to the agent for changes.
 
-A *change* is a coding task that the lead (the agent that the user talks to) has delegated. `call_in` reads
-its options from the task's input. A change is held back while its target branch lacks the work of a change
-that it needs. The user may reset or revert a commit at any time, so this is checked before the agent starts,
-and again before its work *lands*, which means that it is merged into the target branch.
+A change with its own target branch is held back while that branch lacks the work of a change that it needs.
+The user may reset or revert a commit at any time, so this is checked before the agent starts, and again
+before its work *lands*, which means that it is merged into the target branch.
 """
 
 from __future__ import annotations
@@ -19,21 +18,20 @@ from typing import Final
 from msgspec import structs
 
 from tessera.api.prompt_sections import bullets
-from tessera.changes.calls import call_in
+from tessera.changes.change import UNKNOWN_COMMIT, Work
 from tessera.changes.git_history import landed
 from tessera.changes.git_history.reader import Unreadable
 from tessera.changes.problems import Kind, kind_of
-from tessera.changes.rounds import UNKNOWN_COMMIT
 from tessera.changes.stored import Landed
 from tessera.core.errors import InvalidState
 from tessera.core.needs import RUN
 from tessera.core.text.safe_text import visible
 from tessera.landing import uncommitted
-from tessera.landing.dependencies import own_change
-from tessera.landing.lifecycle import resolution, team_tasks
+from tessera.landing.dependencies import needed_tasks, own_change
+from tessera.landing.lifecycle import team_tasks
+from tessera.landing.lifecycle.held_change import change_of, held
 from tessera.landing.lifecycle.team_tasks import read_title
-from tessera.landing.lifecycle.work import Work, output_of, returned_in, work_in
-from tessera.queue.models import TaskView
+from tessera.landing.lifecycle.work import work_in
 from tessera.repository.blockers import Blocked
 from tessera.repository.git import markerless_conflicts, provenance
 from tessera.repository.git.checkout import HEADS
@@ -67,24 +65,24 @@ def starting_point(repository: Repository) -> str:
 
 def catch_up_with_base(context: Context, repository: Repository) -> None:
     """Move a target without own commits to its base's tip, if the task has waited for others."""
-    change = call_in(context.lease.brief).change
-    if not (change and change.base and context.store.task(context.lease.task_id).depends_on):
+    base_name = change_of(context).assignment.merge.base
+    if not (base_name and context.lease.dependencies):
         return
     checkout = repository.checkout
     tip = repository.local_target()
-    base = checkout.git.resolve(HEADS + change.base)
+    base = checkout.git.resolve(HEADS + base_name)
     if base and base != tip and checkout.git.is_ancestor(tip, base) and repository.clone.import_commit(base):
         target = TargetBranch(checkout, repository.clone, repository.branch, repository.runtime)
         target.fast_forward(tip, base, agreed=team_tasks.replaceable_files(context, checkout.git, tip, base))
 
 
 def reviewed_commit(context: Context, repository: Repository) -> str | None:
-    """Fetch and return the commit of the work that a read-only call looks at, or None if there is none."""
-    call = call_in(context.lease.brief)
-    work = work_in(call.after) if call.is_read_only else None
+    """Fetch and return the commit of the work that a read-only task looks at, or None if there is none."""
+    assignment = change_of(context).assignment
+    work = work_in(assignment.after) if assignment.is_read_only else None
     if work and repository.obtain(work.commit):
         return work.commit
-    if call.snapshot:
+    if assignment.snapshot:
         raise Failed("the copy of the sender's files no longer exists: delegate the task again", retry=False)
     return None
 
@@ -92,41 +90,37 @@ def reviewed_commit(context: Context, repository: Repository) -> str | None:
 def needed_by(context: Context, repository: Repository, base: str) -> tuple[list[Work], list[str]]:
     """Fetch the branches of other tasks that this task builds on. Return them, and notes for the prompt.
 
-    A branch is omitted if `base` already contains it, if it was dropped from the target branch after it
-    landed, or if its pull request will never be merged. Raise `Blocked` if a branch's commit cannot be
-    fetched, or if a lead's change needs work that its target lacks.
+    A branch is omitted if `base` already contains it, or if it was dropped from the target branch after it
+    landed. Raise `Blocked` if a branch's commit cannot be fetched, or if the target lacks needed work.
     """
-    store = context.store
     lease = context.lease
-    call = call_in(lease.brief)
+    change = change_of(context)
+    returned = change.returned
+    # Such a change starts only from what has landed, so that no work reaches another branch.
+    has_own_target = bool(change.assignment.merge.target)
     git = repository.clone.git
 
     def is_absent(work: Work) -> bool:
         return not provenance.landed_as(git, work.commit, base, *work.bases)
 
-    if call.change:
-        require_needed_work(context, repository, store.task(lease.task_id))
+    require_needed_work(context, repository)
     needed = []
     notes = []
-    for task in (*resolution.results(store, lease), *lease.children):
-        work = work_in(output_of(store, task))
-        if work is None or not is_absent(work):
+    for task in needed_tasks.read(context.store, [*lease.dependencies, *lease.children]):
+        work = task.work
+        landed = task.landed
+        if work is None or (returned and work.commit in returned.includes):
             continue
-        dependency = resolution.resolve(store, task.task_id)
-        if dependency and dependency.state is resolution.State.FAILED and repository.uses_pull_requests:
+        if (landed and git.is_ancestor(landed.landed, base)) or not is_absent(work):
             continue
-        landed = dependency.landed if dependency else None
-        if landed and git.is_ancestor(landed.landed, base):
-            continue
-        if landed and (call.change or _was_dropped(repository, work, landed)):
+        if landed and (has_own_target or _was_dropped(repository, work, landed)):
             notes.append(
                 f"The work of {task.task_id} landed, but {repository.target} does not have that commit."
                 " Do not restore any of that work that your worktree lacks."
             )
-        elif not call.change:  # a change starts from what has landed, so that no work reaches another branch
+        elif not has_own_target:
             needed.append(work)
-    returned = returned_in(lease.brief)
-    if not returned and (after := work_in(call.after)) and is_absent(after):
+    if not returned and (after := work_in(change.assignment.after)) and is_absent(after):
         needed.append(after)
     if returned and (returned.branch or returned.commit != UNKNOWN_COMMIT):
         try:
@@ -209,8 +203,7 @@ def merge(
     merged.includes = list(dict.fromkeys([*(rejected.includes if rejected else ()), *includes]))
     excluded: list[str] = []
     for work in sources:
-        task = context.store.task(context.lease.task_id)
-        excluded += own_change.excluded_commits(context.store, repository, task, work, base)
+        excluded += own_change.excluded_commits(context.store, repository, held(context), work, base)
     _mark_as_merged(repository, worktree, excluded)
     remaining = list(works)
     conflicts: list[str] = []
@@ -274,18 +267,18 @@ def _commit_merge(repository: Repository, worktree: Worktree, what: str, *, is_m
     worktree.commit(message, sign=repository.signs)
 
 
-def require_needed_work(context: Context, repository: Repository, task: TaskView) -> None:
-    """Raise `Blocked` if the target lacks work that `task` needs, unless it may run without that."""
+def require_needed_work(context: Context, repository: Repository) -> None:
+    """Raise `Blocked` if the target lacks work that the held change needs, unless it may run without that."""
     store = context.store
-    call = call_in(task.brief)
-    if call.change is None or call.runs_after_failures:
+    assignment = change_of(context).assignment
+    if not assignment.merge.target or assignment.runs_after_failures:
         return
-    rounds = team_tasks.lineage_of(store, task)
     needed: dict[landed.TaskIds, Landed] = {}
-    for task_id in sorted({task_id for each in rounds for task_id in each.depends_on}):
-        chain = team_tasks.needed_chain(store, task_id)
-        for outcome in [each.outcome for each in chain.landed_rounds] if chain else ():
-            needed[outcome.landed, task_id] = outcome
+    for task in needed_tasks.read(store, context.lease.dependencies):
+        if task.landed:
+            needed[task.landed.landed, task.stored.change.change_id if task.stored else task.task_id] = (
+                task.landed
+            )
     verdicts = {}
     with suppress(Unreadable):  # the next git command reports that
         verdicts = landed.in_branch(repository.checkout.git_dir, repository.branch, needed) if needed else {}
@@ -293,7 +286,7 @@ def require_needed_work(context: Context, repository: Repository, task: TaskView
         if outcome.is_uncommitted and not _has_part_of(repository, outcome.landed):
             verdicts[ids] = landed.Verdict(None, "was applied to uncommitted files, and is not there")
     absent = [(ids[-1], each) for ids, each in verdicts.items() if not (each.commit or each.may_be_edited)]
-    if absent and not _may_run(context, rounds):
+    if absent and not _may_run(context):
         task_id, verdict = absent[0]
         raise Blocked(
             Kind.MISSING_WORK,
@@ -321,12 +314,7 @@ def _has_part_of(repository: Repository, applied: str) -> bool:
     return bool(edited or files.difference(git.changed_files(applied, tip)))
 
 
-def _may_run(context: Context, rounds: list[TaskView]) -> bool:
-    """Return True if a person has told any pass over the task, or its merge task, to run without the work."""
-    store = context.store
-    chain = team_tasks.chain_of(store, rounds[0].task_id)
-    return any(
-        kind_of(asked) is Kind.MISSING_WORK and asked.answer == RUN
-        for step in (*rounds, *(chain.landings if chain else ()))
-        for asked in store.handover(step.task_id).questions
-    )
+def _may_run(context: Context) -> bool:
+    """Return True if a person has told the change, in any round or phase, to run without the work."""
+    questions = context.store.handover(context.lease.task_id).questions
+    return any(kind_of(asked) is Kind.MISSING_WORK and asked.answer == RUN for asked in questions)

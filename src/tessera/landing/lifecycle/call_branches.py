@@ -11,7 +11,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-from tessera.changes.calls import UNLANDED_DAYS
+from tessera.changes.assignments import UNLANDED_DAYS
 from tessera.core.errors import NotFound
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.states import ENDED_STATES

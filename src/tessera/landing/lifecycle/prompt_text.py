@@ -1,7 +1,6 @@
-"""Text that is used both in agents' prompts and by the tasks that merge their branches.
+"""Text that is used both in agents' prompts and by the merge worker.
 
-A merge task that sends work back writes a part of the agent's next prompt, and a review shows the task's
-text.
+When it sends work back, it writes a part of the agent's next prompt, and a review shows the task's text.
 """
 
 from __future__ import annotations
@@ -11,7 +10,9 @@ from typing import Any, Final
 
 from tessera.api.prompt_sections import as_text
 from tessera.changes.acceptance import REPORT
-from tessera.changes.calls import CALL, call_in
+from tessera.changes.assignments import ASSIGNMENT, assignment_in
+from tessera.changes.change import RETURNED, Returned
+from tessera.core.documents import lenient
 from tessera.landing.lifecycle.origin import ORIGIN
 from tessera.plans.identity import SOURCE
 
@@ -25,14 +26,18 @@ NOT_YOUR_FAILURE: Final = (
 def text_of(brief: dict[str, Any]) -> str:
     """Format `brief`, the task's input, as text, omitting metadata about its source plan or issue."""
     is_report = brief.get(REPORT) is True
-    hidden = (SOURCE, ORIGIN, CALL, REPORT) if is_report else (SOURCE, ORIGIN, CALL)
+    hidden = [SOURCE, ORIGIN, ASSIGNMENT]
+    if is_report:
+        hidden.append(REPORT)
+    if lenient.convert(brief, Returned, key=RETURNED):
+        hidden.append(RETURNED)
     text = as_text({name: value for name, value in brief.items() if name not in hidden})
     return f"{text}\n\nThis task asks for a report. Put it in your final message." if is_report else text
 
 
 def whole_request(brief: dict[str, Any]) -> str:
     """Format a task's input for a reviewer. A workflow's follow-up comes after the prompts that led to it."""
-    return "\n\n".join([*call_in(brief).prompts, text_of(brief)])
+    return "\n\n".join([*assignment_in(brief, "").prompts, text_of(brief)])
 
 
 def quoted(introduction: str, output: str) -> str:

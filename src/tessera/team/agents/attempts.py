@@ -1,8 +1,7 @@
 """Start, resume and clean up attempts at a task. Each has a branch, a worktree and a checkpoint.
 
 The checkpoint (`saved`) is the state from which an interrupted attempt continues. If its `answer` is set, no
-agent needs to run, and only committing remains. `lease.brief` is the task's input. In it, `call_in` finds the
-options of whoever delegated the task, and `returned_in` finds why earlier work was sent back.
+agent needs to run, and only committing remains.
 """
 
 from __future__ import annotations
@@ -18,20 +17,18 @@ from typing import Final
 
 import msgspec
 
-from tessera.changes.calls import call_in
-from tessera.changes.names import Cause
+from tessera.changes.change import Cause, Work
 from tessera.changes.problems import Kind
 from tessera.changes.usage import used_by
 from tessera.core.errors import NotFound
 from tessera.core.locations.repository_store import repository_of
-from tessera.core.names import CALL_KIND
 from tessera.core.redaction import redact
 from tessera.core.system.file_lock import try_lock
 from tessera.landing.dependencies import earlier_work
-from tessera.landing.lifecycle import agent_checkpoint, call_branches, issue_messages, team_tasks
+from tessera.landing.lifecycle import agent_checkpoint, call_branches, issue_messages
 from tessera.landing.lifecycle.agent_checkpoint import ALREADY_LANDED, Checkpoint
+from tessera.landing.lifecycle.held_change import change_of, held
 from tessera.landing.lifecycle.prompt_text import quoted
-from tessera.landing.lifecycle.work import Work, returned_in
 from tessera.queue.models import Lease, TaskView
 from tessera.repository import blockers
 from tessera.repository.blockers import Blocked
@@ -47,7 +44,7 @@ from tessera.repository.workspace import build_directories, installations
 from tessera.repository.workspace.build_directories import KeptBuilds
 from tessera.repository.workspace.installations import Reuse
 from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
-from tessera.team.agents import prompts
+from tessera.team.agents import history, prompts
 from tessera.team.agents.committing import ignored_files
 from tessera.team.agents.launching.choices import Choice
 from tessera.team.agents.mailbox import Mailbox
@@ -57,6 +54,7 @@ from tessera.worker.command_handler import lease_environment
 
 SETUP_RETRY_SECONDS: Final = 10.0
 BY_HAND: Final = (Cause.TAKE_OVER, Cause.HAND_BACK)
+REPAIRS: Final = (Cause.MERGE_QUEUE, Cause.CONFLICT)
 FINISHED_BY_HAND: Final = "A person took over this task and finished it."
 VACATE_SECONDS_MAX: Final = 30.0  # for a worker to notice the loss and stop its agent
 VACATE_POLL_SECONDS: Final = 0.1
@@ -101,16 +99,16 @@ class Attempts:
             news.append(f"Your worktree has moved to {worktree.path}. Work only there from now on.")
         return worktree
 
-    def fast_forward(self, lease: Lease, saved: Checkpoint, worktree: Worktree) -> list[str]:
+    def fast_forward(self, context: Context, saved: Checkpoint, worktree: Worktree) -> list[str]:
         """Move a worktree without any work to the target's tip, and return notes for the agent's prompt.
 
         The caller prepares it again and saves the checkpoint. After a crash, this is safe to repeat.
         """
-        call = call_in(lease.brief)
-        will_write = saved.answer is None and not call.is_read_only
+        assignment = change_of(context).assignment
+        will_write = saved.answer is None and not assignment.is_read_only
         if not will_write or saved.includes or worktree.has_changes() or branches.local_commits(worktree):
             return []
-        tip = earlier_work.starting_point(self.repository.toward(call.change))
+        tip = earlier_work.starting_point(self.repository.toward(assignment.merge))
         if tip == saved.worktree.base or not worktree.git.is_ancestor(worktree.head(), tip):
             return []
         self.workspaces.release(worktree)
@@ -130,8 +128,9 @@ class Attempts:
         whose conversation the new attempt continues.
         """
         lease = context.lease
-        call = call_in(lease.brief)
-        repository = self.repository.toward(call.change)
+        change = change_of(context)
+        assignment = change.assignment
+        repository = self.repository.toward(assignment.merge)
         author_path = Path(author.worktree.path) if author else None
         reviewed = earlier_work.reviewed_commit(context, repository)
         earlier_work.catch_up_with_base(context, repository)
@@ -139,11 +138,16 @@ class Attempts:
         needed_work, notes = ([], []) if reviewed else earlier_work.needed_by(context, repository, base)
         last_task = _task_of_last_attempt(context, previous)
         try:
-            if lease.kind == CALL_KIND:
+            if assignment.keeps_branch:
                 call_branches.record(repository, lease.task_id)
             for task_id in {last_task.task_id, lease.task_id}:
                 self._remove_worktrees(task_id)
             earlier_branches = repository.branches.of_task(name_of(last_task.task_id))
+            if change.round:  # the other branches may be those of earlier rounds
+                last_branch = previous.worktree.branch if previous else None
+                earlier_branches = {
+                    name: tip for name, tip in earlier_branches.items() if name == last_branch
+                }
             builds = KeptBuilds(repository.clone.areas[0])
             builders = self._earlier_builders(context, builds)
             repository.clone.refresh()
@@ -153,10 +157,10 @@ class Attempts:
                 base,
                 self.shared_worktree(),
                 at=author_path or builds.path_for(builders),
-                is_disposable=call.snapshot is not None,
+                is_disposable=assignment.snapshot is not None,
             )
-            if call.snapshot and call.after:  # so that `git status` and `git diff` print what the lead sees
-                worktree.git.run("reset", "--quiet", "--intent-to-add", call.after["base"], "--")
+            if assignment.snapshot and assignment.after:  # so that `git diff` prints what the sender sees
+                worktree.git.run("reset", "--quiet", "--intent-to-add", assignment.after["base"], "--")
                 # That misses a file that has replaced a directory.
                 worktree.git.run("add", "--intent-to-add", "--ignore-removal", "--force", ".")
         except (GitError, OSError) as error:
@@ -183,13 +187,13 @@ class Attempts:
             rejected=rejected.commit if rejected else None,
             warnings=previous.warnings if previous and (rejected or interrupted) else [],
             given_up=previous.given_up if previous else [],
-            requested_model=call_in(lease.brief).model,
+            requested_model=assignment.model,
             continues=author.session if author and worktree.path == author_path else "",
         )
         choice.record_in(saved)
         saved.heard = author.heard if author and saved.continues else []
         situation = merged.situation
-        returned = returned_in(lease.brief)
+        returned = change.returned
         if interrupted is not None:
             has_all_work = previous and previous.children == saved.children and not situation
             # Nothing has changed since the interruption, so the agent's report and answer still hold.
@@ -230,22 +234,16 @@ class Attempts:
         if last_task.failures and last_task.last_error:
             situation.append(quoted("The last attempt failed with:", redact(last_task.last_error)))
         if saved.answer in (ALREADY_LANDED, FINISHED_BY_HAND):  # only a new message needs the agent
-            new_comments = issue_messages.unread(context.store, last_task)
-            old_messages = [note for note in Mailbox(context, saved).unread() if note not in new_comments]
-            saved.heard = [
-                *saved.heard,
-                *(note.note_id for note in old_messages if note.task_id != last_task.task_id),
-            ]
+            saved.heard = [*saved.heard, *_old_messages(context, saved)]
         saved.save(context)
         return saved, worktree, [*situation, *notes]
 
     def _earlier_builders(self, context: Context, builds: KeptBuilds) -> set[str]:
         """Return the ids of the tasks whose build directories a new attempt may take over."""
-        is_disposable = call_in(context.lease.brief).snapshot is not None
+        is_disposable = change_of(context).assignment.snapshot is not None
         if is_disposable or self.shared_worktree() is not None or not builds.has_any():
             return set()
-        store = context.store
-        return {task.task_id for task in team_tasks.lineage_of(store, store.task(context.lease.task_id))}
+        return set(history.task_ids(context))
 
     def prepare(self, context: Context, saved: Checkpoint, worktree: Worktree, is_resumed: bool) -> list[str]:
         """Run the workspace's setup in `worktree`, and return notes for the agent's prompt.
@@ -257,7 +255,8 @@ class Attempts:
         notes = []
         settings = self.workspaces.settings
         has_setup = settings.commands and not worktree.is_disposable
-        repository = self.repository.toward(call_in(context.lease.brief).change)
+        assignment = change_of(context).assignment
+        repository = self.repository.toward(assignment.merge)
         base = saved.worktree.base
         is_pristine = not (has_work or build_directories.has_restored(worktree))
         reuse = Reuse(lambda: is_pristine and base == repository.local_target())
@@ -274,10 +273,10 @@ class Attempts:
                 target=repository.chosen_parent,
             )
         except SetupFailed as failure:
-            is_stuck = not (has_work or call_in(context.lease.brief).after)
+            is_stuck = not (has_work or assignment.after)
             failure.blocked.ask_if_needed("the setup command failed", failure.output, is_stuck=is_stuck)
             introduction = "Your worktree's setup failed, perhaps because of its changes:"
-            if self._may_lack_setup(context.lease):
+            if not assignment.is_read_only and self._may_lack_setup():
                 introduction = "The setup fails without your change too. Fix that only if it is your task:"
             elif is_stuck:
                 raise Blocked(Kind.SETUP, str(failure), SETUP_RETRY_SECONDS) from failure
@@ -303,9 +302,9 @@ class Attempts:
         checker = Checker(repository, self.workspaces)
         threading.Thread(target=checker.prepare_target, args=[lambda: context.stopping], daemon=True).start()
 
-    def _may_lack_setup(self, lease: Lease) -> bool:
-        """Return True for a delegated change that the user lets start although the setup fails."""
-        repository = repository_of(self.repository.root) if call_in(lease.brief).change else None
+    def _may_lack_setup(self) -> bool:
+        """Return True if the user lets changes start although the setup fails."""
+        repository = repository_of(self.repository.root)
         verification = repository and Records(repository).verification()
         return bool(verification and verification.goes_ahead and verification.has_failed_setup)
 
@@ -348,7 +347,8 @@ class Attempts:
         their commits.
         """
         is_complete = previous is not None and previous.answer is not None
-        if not (self.continues_work or is_complete) or not earlier or call_in(last_task.brief).is_read_only:
+        is_read_only = change_of(context).assignment.is_read_only
+        if not (self.continues_work or is_complete) or not earlier or is_read_only:
             return None
         if previous is not None:
             branch = previous.worktree.branch
@@ -401,45 +401,61 @@ async def wait_until_vacant(worktree: Path) -> bool:
     return False
 
 
+async def wait_for_last_round(context: Context) -> bool:
+    """Wait until the previous round's agent has left its worktree. A person may have just redirected it."""
+    found = held(context)
+    rounds = (each for each in found.rounds if each.number == found.change.round - 1)
+    last = agent_checkpoint.read(next((each.agent for each in rounds), None))
+    return last is None or await wait_until_vacant(Path(last.worktree.path))
+
+
 def author_of(context: Context, repository: Repository) -> agent_checkpoint.Checkpoint | None:
     """Return the saved state of the attempt that wrote the code which this task must revise.
 
     The agent can then read the review comments in its original conversation. Return None, to start a new
     conversation, if:
 
-    - the task was not created by a reviewer's request for changes or a workflow's follow-up,
+    - the work is new, or the merge queue has sent it back for a repair,
     - the task has already failed once, or has been moved to another agent, or
     - the conversation is not on this machine, or another follow-up has continued it.
 
     Agent programs look up conversations by working directory. To resume the conversation, the agent needs a
     worktree at the same path as the one in which it wrote the code.
     """
-    store = context.store
     lease = context.lease
-    returned = returned_in(lease.brief)
-    repairs = Cause.MERGE_QUEUE, Cause.CONFLICT
-    has_author = returned.cause not in repairs if returned else bool(call_in(lease.brief).earlier)
-    if not has_author or lease.failures or (returned and returned.is_moved):
+    change = change_of(context)
+    returned = change.returned
+    needs_new_start = returned and (returned.is_moved or returned.cause in REPAIRS)
+    rounds = [] if needs_new_start or lease.failures else history.earlier_rounds(context)
+    if not rounds:
         return None
-    with suppress(NotFound):  # deleted after its retention period
-        task_ids = [*call_in(lease.brief).earlier, *team_tasks.attempts_of(store.task(lease.task_id))]
-        earlier = store.task(task_ids[-2], follow=True)  # the last id is this task's own
-        if lease.kind == CALL_KIND and not call_branches.may_continue(
-            repository, earlier.task_id, lease.task_id
-        ):
-            return None
-        author = agent_checkpoint.read(store.handover(earlier.task_id).checkpoint)
-        if author is not None and author.session:
-            path = Path(author.worktree.path)
-            return author if path.parent in [area / "worktrees" for area in repository.clone.areas] else None
-    return None
+    last = rounds[-1]
+    if change.assignment.keeps_branch and not call_branches.may_continue(
+        repository, last.task_id, lease.task_id
+    ):
+        return None
+    author = agent_checkpoint.read(last.agent)
+    if author is None or not author.session:
+        return None
+    is_here = Path(author.worktree.path).parent in [area / "worktrees" for area in repository.clone.areas]
+    return author if is_here else None
 
 
 def session_usd(context: Context, session: str) -> float:
-    """Return an agent session's total cost in USD, across this task and its earlier review rounds."""
-    store = context.store
-    members = team_tasks.lineage_of(store, store.task(context.lease.task_id)) if session else []
-    return used_by(store, *(member.task_id for member in members), session=session).usd
+    """Return an agent session's total cost in USD, across all rounds and the changes that it continues."""
+    return used_by(context.store, *history.task_ids(context), session=session).usd if session else 0
+
+
+def _old_messages(context: Context, saved: Checkpoint) -> list[str]:
+    """Return the ids of the unread messages that belong to earlier rounds. A new comment on an issue does not."""
+    authors = (agent_checkpoint.read(each.agent) for each in history.earlier_rounds(context))
+    heard = {note_id for author in authors if author for note_id in author.heard}
+    since = change_of(context).since
+    return [
+        note.note_id
+        for note in Mailbox(context, saved).unread()
+        if note.note_id in heard or (note.created_at < since and not issue_messages.is_from_issue(note))
+    ]
 
 
 def _task_of_last_attempt(context: Context, previous: Checkpoint | None) -> TaskView:
@@ -448,7 +464,7 @@ def _task_of_last_attempt(context: Context, previous: Checkpoint | None) -> Task
     This is usually the current task. After a requeue it can be the original task, whose checkpoint the new
     task inherited.
     """
-    task = writer = context.store.task(context.lease.task_id)
+    task = writer = held(context).task
     try:
         while previous is not None and f"/{name_of(writer.task_id)}/" not in previous.worktree.branch:
             if writer.requeued_from is None:

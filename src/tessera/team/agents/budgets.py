@@ -1,18 +1,17 @@
 """Compare what an agent spends with the budget of its task, its queue or its workflow.
 
-When an agent's work is sent back, a new task continues it. These tasks are the *rounds* of the first one, and
-share its budget. A task's *family* is the task with all of its subtasks.
+A task's budget covers all of its rounds. Its *family* is the task with all of its subtasks.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
 
+from tessera.changes.lookups import find_change
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.names import CALL_KIND
 from tessera.core.purposes import Subject
-from tessera.landing.lifecycle import team_tasks
 from tessera.library import Tessera
 from tessera.queue.limits.models import Budget, counted_usd, is_reached
 from tessera.queue.models import TaskView
@@ -35,10 +34,7 @@ def budget_of(context: Context, block: Agents, *, is_shared: bool = False) -> Bu
         return Budget(None, None, 0, 0, None)  # no limits, and nothing spent
     store = context.store
     task = store.task(context.lease.task_id)
-    rounds = _rounds(store, _outermost(store, task) if is_shared else task)
-    if is_shared:
-        rounds += _rounds_of_subtasks(store, rounds)
-    first, *others = (member.task_id for member in rounds)
+    first, *others = _sharing(store, _outermost(store, task) if is_shared else task)
     scope = "family" if is_shared else "task"
     return store.check_budget(scope, first, usd=block.task_usd, tokens=block.task_tokens, shared_with=others)
 
@@ -86,41 +82,18 @@ def wait_for_workflow_budget(context: Context) -> Suspend | None:
     return None
 
 
-def _rounds(store: Tessera, task: TaskView) -> list[TaskView]:
-    """Return the rounds that share a budget with `task`, oldest first. A requeue starts a new budget."""
-    chain = team_tasks.chain_of(store, team_tasks.attempts_of(task)[0])
-    groups: list[list[TaskView]] = []
-    for member in chain.tasks if chain else ():
-        if member.requeued_from or not groups:
-            groups.append([])
-        groups[-1].append(member)
-    return next(
-        (group for group in groups if any(member.task_id == task.task_id for member in group)), [task]
-    )
-
-
-def _rounds_of_subtasks(store: Tessera, parents: list[TaskView]) -> list[TaskView]:
-    """Return the later rounds of subtasks at any depth. They have no parent, so no family includes them."""
-    rounds: dict[str, TaskView] = {}
-    todo = list(parents)
-    while todo:
-        parent = todo.pop()
-        for chain in filter(None, (team_tasks.chain_of(store, child) for child in parent.children)):
-            unseen = {
-                member.task_id: member
-                for member in chain.tasks
-                if member.queue == parent.queue and member.task_id not in rounds
-            }
-            rounds |= unseen
-            todo += unseen.values()
-    return [task for task in rounds.values() if task.parent_id is None]
+def _sharing(store: Tessera, task: TaskView) -> list[str]:
+    """Return the ids of `task` and, before it, of the calls that it repairs. A retry starts a new budget."""
+    found = None if task.requeued_from else find_change(store, task.task_id)
+    returned = found.change.returned if found else None
+    return [*(returned.tasks if returned else ()), task.task_id]
 
 
 def _outermost(store: Tessera, task: TaskView) -> TaskView:
     """Return a task's outermost ancestor in its queue. A workflow's calls are separate."""
     with suppress(Forbidden, NotFound, ScopeDenied):  # removed by retention, or hidden from this key
-        while parent_id := store.task(team_tasks.attempts_of(task)[0]).parent_id:
-            parent = store.task(parent_id)
+        while task.parent_id:
+            parent = store.task(task.parent_id)
             if (parent.queue, parent.kind == CALL_KIND) != (task.queue, task.kind == CALL_KIND):
                 break
             task = parent

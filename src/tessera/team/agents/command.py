@@ -20,11 +20,11 @@ from tessera.changes.usage import total_of
 from tessera.core.account_errors import AccountError, ProgramError
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
-from tessera.core.names import CALL_KIND
 from tessera.core.paging import all_items
 from tessera.core.system.child_process import ChildProcess, Stream
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
+from tessera.landing.lifecycle.held_change import change_of
 from tessera.queue.limits.models import Budget
 from tessera.repository import blockers, transcript
 from tessera.repository.git.worktree import Worktree
@@ -111,7 +111,7 @@ class ShellCommandHandler(TaskHandler):
         if isinstance(answer, Release):
             return None
         await asyncio.to_thread(blockers.resolve, context)
-        if context.lease.kind == CALL_KIND:  # only messages reach the workflow's stream
+        if change_of(context).assignment.keeps_branch:  # only messages reach a workflow's stream
             recorder.add("message", f"{answer}\n")
         return await asyncio.to_thread(ending.after_command, cast("str", answer))
 
@@ -191,7 +191,8 @@ def _charge(share: Share, context: Context) -> bool:
     """
     lease = context.lease
     with suppress(TesseraError):
-        jobs = list(all_items(context.store.jobs, lease.task_id, limit=PAGE_MAX))
+        of_all_rounds = all_items(context.store.jobs, lease.task_id, limit=PAGE_MAX)
+        jobs = [job for job in of_all_rounds if job.created_at >= change_of(context).since]
         current_jobs = [job for job in jobs if job.fencing_token == lease.fencing_token]
         used = total_of((job.cost_usd, job.usage) for job in current_jobs)
         earlier = total_of((job.cost_usd, job.usage) for job in jobs if job not in current_jobs)

@@ -1,22 +1,20 @@
 """Choose the agent program and model for each task, and report switches to and from fallbacks.
 
 A *fallback* takes over when the first choice is at its usage limit, or when the task has failed or been sent
-back. A *lead*, the agent that delegated the task, may have chosen the model.
+back. The task's assignment may name the model.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 
 from msgspec.structs import replace
 
-from tessera.changes.calls import call_in
-from tessera.changes.names import Cause
-from tessera.core.errors import NotFound
-from tessera.landing.lifecycle import team_tasks
+from tessera.changes.change import Cause
+from tessera.changes.lookups import unlanded_rounds
+from tessera.landing.lifecycle import agent_checkpoint
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
-from tessera.landing.lifecycle.work import returned_in
+from tessera.landing.lifecycle.held_change import change_of, held
 from tessera.repository.config import FILE, Agents
 from tessera.team.agents.agent_limits import AgentLimits
 from tessera.team.agents.launching.choices import Choice, choices_of, pick
@@ -47,7 +45,7 @@ class Chooser:
         self._has_left_first_choice = False  # because its account was paused
 
     def choices(self, model: str) -> list[Choice]:
-        """Return the first choice and the fallbacks for a task whose lead has chosen `model`, or none."""
+        """Return the first choice and the fallbacks for a task whose assignment names `model`, or none."""
         return choices_of(replace(self._block, model=model)) if model else self._own
 
     def choice_of(self, saved: Checkpoint) -> Choice | None:
@@ -67,9 +65,9 @@ class Chooser:
         To continue an attempt, pass its checkpoint as `resumed`. The attempt keeps its program and model if
         they are still usable. The choice is recorded in `resumed`.
 
-        Raise `Failed` if the task's lead has chosen a model, and the settings no longer allow that.
+        Raise `Failed` if the assignment names a model, and the settings no longer allow that.
         """
-        model = call_in(context.lease.brief).model
+        model = change_of(context).assignment.model
         if model and (self._block.command or self._block.model not in (None, model)):
             raise Failed(
                 f"the model {model} cannot be used, because {FILE} now sets this agent's `model` or"
@@ -106,17 +104,16 @@ class Chooser:
         return chosen
 
     def _retries(self, context: Context) -> int:
-        """Count how often a task has failed, plus how often the merge queue has rejected its work.
-
-        The count includes earlier tasks for the same work, because each rejection creates a new task.
-        """
-        lease = context.lease
-        store = context.store
-        retries = lease.failures
-        if len(self._own) > 1 and (returned := returned_in(lease.brief)) is not None:
-            retries -= sum(cause != Cause.MERGE_QUEUE for cause in returned.causes)
-            for task_id in team_tasks.attempts_of(store.task(lease.task_id))[:-1]:
-                retries += 1
-                with suppress(NotFound):  # deleted after its retention period
-                    retries += store.task(task_id).failures
-        return retries
+        """Count how often a task has failed in any round, plus how often the merge queue has rejected it."""
+        failures = context.lease.failures
+        returned = change_of(context).returned
+        if len(self._own) == 1 or returned is None:
+            return failures
+        earlier = (
+            agent_checkpoint.read(each.agent) for each in unlanded_rounds(context.store, held(context))
+        )
+        return (
+            failures
+            + returned.causes.count(Cause.MERGE_QUEUE)
+            + sum(each.failures for each in earlier if each)
+        )

@@ -1,9 +1,9 @@
 """The base handler for coding tasks: prepare a worktree, run an agent in it and commit the result.
 
 `saved` is the attempt's checkpoint, from which interrupted work continues. If its `answer` is set, the agent
-has finished and only committing remains. `lease.brief` is the task's input, in which `call_in` finds the
-options of the *lead*, the agent that delegated the task. A handler returns the task's output, `Park` to wait
-for a person's answer, or `Release` to put the task back in its queue.
+has finished and only committing remains. The caller has read the task's change with `held_change.hold`. A
+handler reports the event `Submitted`, or returns `Park` to wait for a person's answer, or `Release` to put the
+task back in its queue.
 """
 
 from __future__ import annotations
@@ -18,23 +18,18 @@ from pathlib import Path
 from typing import Any, ClassVar, Final
 
 from tessera.agent_programs import PROGRAMS
-from tessera.changes.calls import call_in
-from tessera.changes.names import Cause, original_id
+from tessera.changes.change import Phase
 from tessera.changes.problems import Kind, kind_of
-from tessera.changes.rounds import AUTHOR
-from tessera.changes.usage import used_by
 from tessera.core.account_errors import ProgramError
 from tessera.core.errors import InvalidRequest, NotFound, StaleLease, TesseraError
 from tessera.core.limits import SECOND_US
-from tessera.core.names import CALL_KIND
 from tessera.core.runtime import Runtime
-from tessera.core.states import ENDED_STATES
-from tessera.core.task_addresses import reserved_address, team_of
+from tessera.core.task_addresses import is_reserved, recipient_of, reserved_address, team_of
 from tessera.core.timestamps import rfc3339
 from tessera.landing.lifecycle import agent_checkpoint, team_tasks
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
+from tessera.landing.lifecycle.held_change import change_of, held, inputs_of
 from tessera.landing.lifecycle.team_tasks import leased_title
-from tessera.landing.lifecycle.work import returned_in
 from tessera.models import Budget, Lease
 from tessera.repository import blockers, transcript
 from tessera.repository.blockers import Blocked
@@ -189,20 +184,15 @@ class TaskHandler(ABC):
 
     async def _attempt(self, lease: Lease, context: Context) -> Any:
         """Resume the task's previous attempt if possible, or begin a new one, and work in its worktree."""
-        returned = returned_in(lease.brief)
-        if (
-            returned
-            and returned.cause == Cause.TAKE_OVER
-            and not any(answer.input for answer in lease.inputs)
-        ):
+        change = change_of(context)
+        if change.phase is Phase.TAKEN_OVER and not any(answer.input for answer in inputs_of(lease, change)):
+            assert change.returned is not None
             return Park(
-                f"Taken over on {returned.branch}. When it is ready, answer `land` or run: tessera take-over"
-                f" {returned.task} --done",
+                f"Taken over on {change.returned.branch}. When it is ready, answer `land` or run: tessera"
+                f" take-over {change.change_id} --done",
                 input_schema={"enum": ["land"]},
                 purpose="take_over",
             )
-        if returned and returned.cause == Cause.RESUMED:
-            return await asyncio.to_thread(results.resubmit, context, returned)
         previous = await asyncio.to_thread(lambda: agent_checkpoint.read(context.handover.checkpoint))
         awaited_answer = previous is not None and previous.parks < lease.parks and previous.asked is None
         prompt_notes = [] if previous is None else previous.take_answers(lease, context.handover.questions)
@@ -219,8 +209,8 @@ class TaskHandler(ABC):
                     self._attempts.resume, previous, lease, prompt_notes
                 )
         choose = partial(self._chooser.choose, context, title=leased_title(context))
-        # The worker keeps claiming while only the model that a lead has chosen is paused.
-        while_paused = Release(RELEASE_SECONDS_MAX) if call_in(lease.brief).model else Release()
+        # The worker keeps claiming while only the model of the assignment is paused.
+        while_paused = Release(RELEASE_SECONDS_MAX) if change.assignment.model else Release()
         if previous is not None and resumed_worktree is not None:
             saved = previous
             worktree = resumed_worktree
@@ -228,6 +218,8 @@ class TaskHandler(ABC):
                 return while_paused
             saved.awaits_fallback = False
         else:
+            if previous is None:
+                is_vacant = await attempts.wait_for_last_round(context)
             author = await asyncio.to_thread(attempts.author_of, context, self._repository)
             author = author if author and is_vacant and self._can_resume(author) else None
             choice = await asyncio.to_thread(choose, author)
@@ -257,11 +249,10 @@ class TaskHandler(ABC):
         awaited_answer: bool,
     ) -> Any:
         """Prepare `worktree` and run the agent there. Remove it afterwards, unless the work will continue."""
-        lease = context.lease
         keep = False
         try:
             if is_resumed and awaited_answer:
-                prompt_notes += await asyncio.to_thread(self._attempts.fast_forward, lease, saved, worktree)
+                prompt_notes += await asyncio.to_thread(self._attempts.fast_forward, context, saved, worktree)
             prompt_notes += await asyncio.to_thread(
                 self._attempts.prepare, context, saved, worktree, is_resumed
             )
@@ -313,7 +304,9 @@ class TaskHandler(ABC):
                 return await asyncio.to_thread(self._conclude, context, saved, worktree, report)
             saved.report = None
         budget = await asyncio.to_thread(budget_of, context, self._block_of(saved), is_shared=True)
-        approvals = await asyncio.to_thread(Approvals, context.store, context.lease.task_id)
+        approvals = await asyncio.to_thread(
+            Approvals, context.store, context.lease.task_id, change_of(context).since
+        )
         over_budget = request_for_more(budget)
         if over_budget is not None and approvals.decision(over_budget) == REFUSE:
             raise Failed(
@@ -362,7 +355,7 @@ class TaskHandler(ABC):
         saved.sent = saved.heard
         mailbox = Mailbox(context, saved)
         if saved.continues:
-            return prompts.feedback(context.lease, saved.worktree, [*prompt_notes, *mailbox.take()])
+            return prompts.feedback(context, saved.worktree, [*prompt_notes, *mailbox.take()])
         if is_resumed and saved.session:
             return prompts.resumed([*prompt_notes, prompts.COMMANDS_STOPPED, *mailbox.take()])
         unfinished = [prompts.unfinished_work(saved.worktree)] if is_resumed else []
@@ -481,16 +474,15 @@ class TaskHandler(ABC):
         # This follows the saving of the result, after which `tessera tell` refuses new messages.
         if saved.finished is None or Mailbox(context, saved).unread():
             return _reopen(context, saved)
-        lease = context.lease
-        if lease.kind != CALL_KIND:
-            output = results.output(self._repository, context, saved, lands=self._settings.spec.lands)
-            return output | ({AUTHOR: self._address_of(saved)} if call_in(lease.brief).change else {})
-        used = used_by(context.store, lease.task_id)
-        extra = {"task": lease.task_id, "cost_usd": used.usd, "unpriced": used.unpriced}
-        return results.output(self._repository, context, saved, lands=False) | extra
+        author = self._address_of(context, saved)
+        return results.submission(
+            self._repository, context, saved, author, can_land=self._settings.spec.lands
+        )
 
-    def _address_of(self, saved: Checkpoint) -> str:
-        """Return the recipient for the repairs of a change. Another block's agent may have written it."""
+    def _address_of(self, context: Context, saved: Checkpoint) -> str | None:
+        """Return the recipient for an addressed task's further rounds. Another block's agent may have it."""
+        if not is_reserved(recipient_of(held(context).task.labels) or ""):
+            return None
         own_address = self._settings.spec.addresses[0]
         block = self._block_of(saved)
         return (
@@ -499,12 +491,26 @@ class TaskHandler(ABC):
 
 
 def _will_continue(context: Context, saved: Checkpoint) -> bool:
-    """Return False if an interrupted attempt cannot be resumed, because its task has ended or failed."""
+    """Return False if an interrupted attempt cannot be resumed: its round has ended, or it has failed."""
     try:
-        task = context.store.task(context.lease.task_id)
+        found = context.store.code_change(context.lease.task_id)
     except TesseraError as error:
         return not isinstance(error, NotFound)
-    return task.state not in ENDED_STATES and task.failures == saved.failures
+    is_same_round = (found.task.task_id, found.change.round) == (
+        context.lease.task_id,
+        change_of(context).round,
+    )
+    return is_same_round and not found.has_ended and found.task.failures == saved.failures
+
+
+def _was_stopped(context: Context) -> bool:
+    """Return True if a person has cancelled the leased task, or has given it another round."""
+    task = context.store.task(context.lease.task_id)
+    if task.state == "leased" and task.attempts == context.lease.attempts:
+        return False
+    if task.state == "cancelled":
+        return True
+    return context.store.code_change(task.task_id).change.round != change_of(context).round
 
 
 def _reopen(context: Context, saved: Checkpoint) -> object:
@@ -569,7 +575,7 @@ class Watchdog:
         context = self.context
         lease = self.context.lease
         output_size = transcript.current().volume
-        if context.store.task(lease.task_id).state == "cancelled":
+        if _was_stopped(context):
             context.progress("stopping")  # its heartbeat fails, so the agent is stopped without delay
         questions = context.store.questions(task_id=lease.task_id, open=True).questions
         problems = {kind_of(question): question for question in questions}
@@ -591,4 +597,4 @@ class Watchdog:
                 purpose="problem",
                 subject={"kind": Kind.IDLE.value, "seconds": f"{self._idle_seconds:.0f}"},
             )
-            self.say(f"idle: {text}. To see its last steps: tessera logs {original_id(lease.task_id)}")
+            self.say(f"idle: {text}. To see its last steps: tessera logs {change_of(context).change_id}")

@@ -1,8 +1,7 @@
 """Read people's messages and changed instructions for a running task.
 
 Delivery is at least once. The attempt's checkpoint (`saved`) lists a message under `sent` when it goes into a
-prompt, and under `heard` only when the agent has then reached an outcome. Work that is sent back continues in
-a new task, or *round*, so the messages of all rounds are read.
+prompt, and under `heard` only when the agent has then reached an outcome.
 """
 
 from __future__ import annotations
@@ -13,15 +12,13 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Final
 
-from tessera.changes.calls import call_in
-from tessera.changes.lookups import steps_of
 from tessera.core.errors import RateLimited, Unavailable
 from tessera.landing.lifecycle import issue_messages
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
+from tessera.landing.lifecycle.held_change import change_of
 from tessera.landing.lifecycle.prompt_text import MAY_NEED_NO_CHANGE
-from tessera.landing.lifecycle.team_tasks import attempts_of
 from tessera.queue.models import Note
-from tessera.team.agents import prompts
+from tessera.team.agents import history, prompts
 from tessera.worker import Context
 
 POLL_SECONDS: Final = 1.0
@@ -35,14 +32,8 @@ class Mailbox:
     saved: Checkpoint
 
     @cached_property
-    def _task_ids(self) -> set[str]:
-        store = self.context.store
-        rounds = attempts_of(store.task(self.context.lease.task_id))
-        return {
-            step.task.task_id
-            for task_id in {rounds[0], rounds[-1]}  # a hashed id does not lead back to the first round
-            for step in steps_of(lambda name, follow: store.task(name, follow=follow), task_id)
-        }
+    def _task_ids(self) -> list[str]:
+        return history.task_ids(self.context)
 
     def unread(self) -> list[Note]:
         """Return the messages that the agent has not heard, from all rounds and requeues, oldest first."""
@@ -87,4 +78,5 @@ class Mailbox:
         text = f"# Message from {note.worker}\n\n{note.text}"
         if issue_messages.is_from_issue(note):
             return f"{text}\n\n({MAY_NEED_NO_CHANGE})"
-        return f"{text}\n\n({prompts.MAY_RETITLE})" if call_in(self.context.lease.brief).change else text
+        is_read_only = change_of(self.context).assignment.is_read_only
+        return text if is_read_only else f"{text}\n\n({prompts.MAY_RETITLE})"

@@ -178,11 +178,13 @@ class Approvals:
     """The answers that people have given to one task's permission and spending requests.
 
     The constructor and `refresh` query the store. A task created by a requeue inherits the original task's
-    granted permissions, but not its refusals or spending approvals.
+    granted permissions, but not its refusals or spending approvals. Requests from before `since` belong to
+    another round or phase, and do not count.
     """
 
-    def __init__(self, store: Tessera, task_id: str) -> None:
+    def __init__(self, store: Tessera, task_id: str, since: str = "") -> None:
         self._store = store
+        self._since = since
         self._task_id = task_id
         self._inherited = [
             question for other in _predecessors(store, task_id) for question in _allowed(store, other)
@@ -197,7 +199,7 @@ class Approvals:
         """Return the latest answer to `request` (`ALLOW` or `REFUSE`), or None if it has no answer."""
         wanted = request.purpose, request.subject
         for question in reversed(self._decided):
-            if (question.purpose, question.subject) == wanted:
+            if (question.purpose, question.subject) == wanted and question.asked_at >= self._since:
                 return REFUSE if question.answer == REFUSE else ALLOW
         return None
 

@@ -1,8 +1,6 @@
 """Compose an agent's prompts: the first one of a conversation, and those that continue it.
 
-`lease.brief` is the task's input. In it, `call_in` finds the options of the *lead*, the agent that delegated
-the task: a `change` to merge, or a `snapshot` (a copy of the lead's checkout) to study. Work that is sent
-back gets another *round*, and `returned_in` finds the reason.
+`lease.brief` is the task's input. A *snapshot* is a copy of the sender's checkout.
 """
 
 from __future__ import annotations
@@ -12,42 +10,34 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from msgspec.structs import replace
-
 from tessera.api import briefing
 from tessera.api.prompt_sections import as_text, bullets, indented, section
-from tessera.changes.calls import Change, Snapshot, call_in
-from tessera.changes.competing_attempts import rivals_of
-from tessera.changes.lookups import output_of
-from tessera.changes.names import REASONS, Cause, round_of
+from tessera.changes.assignments import Assignment, Merge, Snapshot
+from tessera.changes.change import REASONS, Cause, Phase, Returned
+from tessera.changes.models import StoredChange
 from tessera.changes.problems import kind_of
-from tessera.changes.rounds import Round
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
 from tessera.core.task_addresses import team_of
 from tessera.core.text.safe_text import shortened
 from tessera.landing import gates
-from tessera.landing.lifecycle import resolution, team_tasks
+from tessera.landing.dependencies import needed_tasks
+from tessera.landing.dependencies.needed_tasks import Needed
+from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.landing.lifecycle.commit_message import summary_of
+from tessera.landing.lifecycle.held_change import change_of, held
 from tessera.landing.lifecycle.prompt_text import (
     NOT_YOUR_FAILURE,
     quoted,
     text_of,
 )
 from tessera.landing.lifecycle.team_tasks import TITLE_CHARS
-from tessera.landing.lifecycle.work import (
-    Returned,
-    returned_in,
-    split_brief,
-    stored_output,
-    title_of,
-    work_in,
-)
+from tessera.landing.lifecycle.work import work_in
 from tessera.library import Tessera
 from tessera.mcp.answer_authors import attributed, described
 from tessera.plans.identity import SOURCE, source_in
-from tessera.queue.models import Handover, Lease, Outcome, Question
+from tessera.queue.models import Question
 from tessera.repository.checks import results
 from tessera.repository.checks.results import listed
 from tessera.repository.config import Workspace
@@ -55,6 +45,7 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktrees import TaskBranch
 from tessera.repository.permissions.rules import TOOL_SERVER
 from tessera.repository.worker_spec import WorkerSpec
+from tessera.team.agents import history
 from tessera.worker import Context
 
 OUTPUT_CHARS_MAX: Final = 20_000  # of an earlier task's output
@@ -93,7 +84,7 @@ do not settle a choice, and a wrong guess would waste the work or be hard to und
 _TOOLS: Final = """\
 The MCP server `{server}` has tools for this task ({task_id}):
 - `note` leaves a note for others.
-- `overview` lists the queue's tasks. The work of a `done` task may not be merged yet.
+- `overview` lists the queue's tasks.
 {split}{searches}"""
 _SEARCHES: Final = """\
 - `match_reflex`, `search_nouns` and `read_noun` look up saved procedures, failed tasks and shared documents.
@@ -125,6 +116,9 @@ _RESTARTED: Final = """\
 Your worktree starts from the current target branch. Earlier work on this task may be in it, or may have been
 reverted: check with `git log`."""
 TASKS_PER_STATE_MAX: Final = 8
+TASKS_READ_MAX: Final = 50  # the oldest unfinished ones
+_STATES: Final = {"leased": "running", "ready": "queued"}
+_LANDING: Final = "not merged yet"
 _ADVICE: Final = "For a whole entry, use the `read_noun` tool or `tessera documents read REF`."
 
 
@@ -133,7 +127,7 @@ class Rules(NamedTuple):
 
     writing: str
     read_only: str
-    snapshot_end: str  # follows the description of a copy of a lead's checkout
+    snapshot_end: str  # follows the description of a snapshot
 
 
 FOR_COMMANDS: Final = Rules(_PLACE + _ASKING + _COMMAND_END, _READ_ONLY + _PRINT_FINDINGS, _PRINT_FINDINGS)
@@ -147,6 +141,12 @@ FOR_AGENTS: Final = Rules(
 FOR_LIVE_SESSIONS: Final = Rules(
     *(f"{text}\nA person may talk to you here. The task stays yours until you report." for text in FOR_AGENTS)
 )
+
+
+def may_split(assignment: Assignment) -> bool:
+    """Return True if a task may have subtasks. They get the default assignment, so it must not differ much."""
+    merge = assignment.merge
+    return not (assignment.snapshot or merge.target or merge.lander or merge.needs_approval or merge.attempts)
 
 
 def first(
@@ -166,26 +166,17 @@ def first(
     store = context.store
     lease = context.lease
     task_branch = saved.worktree
-    call = call_in(lease.brief)
-    lease = replace(
-        lease,
-        brief=split_brief(lease.brief)[0] if saved.continues else lease.brief,  # the feedback follows
-        dependencies=[
-            _with_all_commits(store, dependency) for dependency in resolution.results(store, lease)
-        ],
-    )
-    if repository.uses_pull_requests:  # the worktree lacks the work of a closed pull request
-        lease = replace(lease, children=list(resolution.subtask_results(store, lease)))
-
-    if call.snapshot:
-        working_rules = _on_snapshot(call.snapshot, task_branch, rules)
+    change = change_of(context)
+    assignment = change.assignment
+    if assignment.snapshot:
+        working_rules = _on_snapshot(assignment.snapshot, task_branch, rules)
     else:
-        target = repository.toward(call.change)
+        target = repository.toward(assignment.merge)
         failing = results.known_failing_tests(target.clone.state, target.parent_branch)
-        template = rules.read_only if call.is_read_only else rules.writing
+        template = rules.read_only if assignment.is_read_only else rules.writing
         working_rules = template.format(
-            landing=_landing_rules(spec, failing) + (_of_change(call.change) if call.change else ""),
-            split="" if call.change else _SPLIT,
+            landing=_landing_rules(spec, failing) + _of_target(assignment.merge),
+            split=_SPLIT if may_split(assignment) else "",
             searches=_SEARCHES if has_searches else "",
             path=task_branch.path,
             branch=task_branch.branch,
@@ -194,15 +185,18 @@ def first(
         )
 
     notes = (indented(note.text) for note in context.handover.notes if note.kind != "message")
+    returned = None if saved.continues else change.returned  # otherwise the feedback follows
+    children = needed_tasks.read(store, lease.children)
+    dependencies = needed_tasks.read(store, lease.dependencies)
     parts = [
-        *_task_paragraphs(lease, context.handover, task_branch, spec),
+        *_task_paragraphs(context, returned, task_branch, spec),
         *situation,
         section("Notes from others", notes),
-        section("Results of this task's subtasks", map(_result, lease.children)),
-        section("Results of the tasks that this one depends on", map(_result, lease.dependencies)),
+        section("Results of this task's subtasks", map(_result, children)),
+        section("Results of the tasks that this one depends on", map(_result, dependencies)),
         *_earlier_rounds(context),
-        "" if call.is_read_only else _other_tasks(context),
-        *related_work(store, lease, team_tasks.leased_title(context)),
+        "" if assignment.is_read_only else _other_tasks(context),
+        *related_work(context),
         f"# How you work\n\n{working_rules}",
     ]
     return "\n\n".join(filter(None, parts))
@@ -213,27 +207,29 @@ def resumed(news: Sequence[str]) -> str:
     return "\n\n".join([*news, "Continue the task where you stopped. Then report its outcome."])
 
 
-def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
+def feedback(context: Context, place: TaskBranch, situation: Sequence[str]) -> str:
     """Return a prompt that asks the agent to address review comments on its earlier work.
 
     `place` is the new attempt's branch and worktree. `situation` has paragraphs about the worktree's state.
     """
-    returned = returned_in(lease.brief)
-    if returned and (snapshot := call_in(lease.brief).snapshot):
+    lease = context.lease
+    change = change_of(context)
+    returned = change.returned
+    if returned and (snapshot := change.assignment.snapshot):
         again = "Your worktree was created again, so its files may have changed."
         return "\n\n".join([returned.why, *situation, again, _on_snapshot(snapshot, place, FOR_AGENTS)])
     worktree = (
         f"Your worktree was created again at the same path, on the branch {place.branch}."
         f" {_RESTARTED if returned and not returned.branch else _KEPT} Read a file again before you edit it."
     )
-    if returned and returned.cause == Cause.REDO and (change := call_in(lease.brief).change):
+    if returned and returned.cause == Cause.REDO:
         ending = f"{_REPORT_AGAIN}\n{MAY_RETITLE}" if returned.branch else _REPORT_FURTHER
-        return "\n\n".join([returned.why, worktree, *situation, _of_change(change) + ending])
+        return "\n\n".join([returned.why, worktree, *situation, _of_target(change.assignment.merge) + ending])
     if returned is not None and returned.cause in _RESPONSES:
         parts = [returned.why, worktree]
     elif returned is not None:
         parts = [f"Your work needs changes before it can land{_because(returned)}.", returned.why, worktree]
-    elif call_in(lease.brief).is_read_only:
+    elif change.assignment.is_read_only:
         worktree = "Your worktree was created again at the same path."
         return "\n\n".join([text_of(lease.brief), worktree, *situation, "Report the outcome as before."])
     else:  # a workflow's follow-up
@@ -247,7 +243,7 @@ def unfinished_work(place: TaskBranch) -> str:
 
 
 def missing_setup(settings: Workspace, *, has_dependencies: bool) -> list[str]:
-    """Return a note about the commands that have not run in a copy of a lead's checkout."""
+    """Return a note about the commands that have not run in a snapshot."""
     if has_dependencies:
         rest = f" Before you run the project's code, run its setup command: `{settings.setup}`"
         return [f"The dependencies are installed.{rest if settings.setup else ''}"]
@@ -272,29 +268,34 @@ def lessons_section(
 
 
 def _task_paragraphs(
-    lease: Lease, handover: Handover, task_branch: TaskBranch, spec: WorkerSpec
+    context: Context, returned: Returned | None, task_branch: TaskBranch, spec: WorkerSpec
 ) -> list[str]:
     """Return the paragraphs that state the task and, in a later round, why its work was sent back."""
-    brief, returned = split_brief(lease.brief)
-    call = call_in(brief)
-    title = title_of(handover.title, brief) or lease.task_id
+    brief = context.lease.brief
+    assignment = change_of(context).assignment
+    title = team_tasks.leased_title(context)
     # A plan's item starts with a copy of its title. Scripts may parse that line, so it stays in set-ups from
     # before the gates, and if it starts with markup, which would lose its meaning in a heading.
     is_repeated = SOURCE in brief and spec.landing.gates and title[0].isalnum()
     text = text_of(brief).removeprefix(f"{title}\n\n" if is_repeated else "")
     parts = [spec.agents.prompt if spec.agents else "", f"# Your task: {title}", text]
-    if earlier := call.prompts:
+    if earlier := assignment.prompts:
         parts.append(
             quoted("This follows earlier requests, whose work your worktree has:", "\n\n".join(earlier))
         )
     plan = source_in(brief)
     if plan and not os.path.lexists(os.path.join(task_branch.path, plan.file)):
         parts.append("The plan's file is not in your worktree, so do not look for it.")
-    if call.is_read_only and not call.snapshot and (work := work_in(call.after)) and work.base:
+    if (
+        assignment.is_read_only
+        and not assignment.snapshot
+        and (work := work_in(assignment.after))
+        and work.base
+    ):
         span = f"{work.base[:12]}..{'HEAD' if work.commit == task_branch.base else work.commit[:12]}"
         parts.append(f"Your worktree has the work that this task is about: `git diff {span}` shows it.")
     parts += [request for request in returned.requests if request != returned.why] if returned else []
-    if returned is not None and call.snapshot:
+    if returned is not None and assignment.snapshot:
         parts += ["This task was done before, in a conversation that is no longer available.", returned.why]
     elif returned is not None and returned.cause == Cause.REDO:
         parts += [returned.why, _KEPT if returned.branch else _RESTARTED]
@@ -310,7 +311,7 @@ def _task_paragraphs(
 
 
 def _on_snapshot(snapshot: Snapshot, task_branch: TaskBranch, rules: Rules) -> str:
-    """Describe a copy of a lead's checkout, and how to end the task."""
+    """Describe a snapshot, and how to end the task."""
     changes = "It has no uncommitted changes."
     if snapshot.changed:
         changes = "`git diff HEAD` shows its uncommitted changes, including new files."
@@ -322,22 +323,24 @@ def _on_snapshot(snapshot: Snapshot, task_branch: TaskBranch, rules: Rules) -> s
     return "\n".join([*lines, rules.snapshot_end])
 
 
-def _of_change(change: Change) -> str:
-    """Describe how the worktree of a change differs from the checkout of its sender."""
-    lines = [f"You start from the branch {change.target}, in which your work lands."]
-    if change.is_uncommitted:
+def _of_target(merge: Merge) -> str:
+    """Describe how the worktree of a change with its own target differs from the checkout of its sender."""
+    if not merge.target:
+        return ""
+    lines = [f"You start from the branch {merge.target}, in which your work lands."]
+    if merge.is_uncommitted:
         lines = [
-            f"You continue the user's uncommitted work, which `git diff {change.target}` shows. Tessera"
+            f"You continue the user's uncommitted work, which `git diff {merge.target}` shows. Tessera"
             " applies your changes to their files, so keep their edits unless the task requires otherwise."
         ]
-    if change.subdirectory != ".":
-        lines.append(f"The sender works in the subdirectory {change.subdirectory}.")
-    if change.missing:
-        lines.append(f"You lack the sender's uncommitted changes to:\n{bullets(change.missing)}")
+    if merge.subdirectory != ".":
+        lines.append(f"The sender works in the subdirectory {merge.subdirectory}.")
+    if merge.missing:
+        lines.append(f"You lack the sender's uncommitted changes to:\n{bullets(merge.missing)}")
         lines.append("If the task needs those changes, ask. Do not recreate them.")
-    if change.ignored:
+    if merge.ignored:
         lines.append(
-            f"You lack these files of the sender, because git ignores them:\n{bullets(change.ignored)}"
+            f"You lack these files of the sender, because git ignores them:\n{bullets(merge.ignored)}"
         )
         lines.append("If the task needs their content, ask. Do not guess it.")
     return "".join(f"{line}\n" for line in lines)
@@ -371,13 +374,13 @@ def _because(returned: Returned) -> str:
     return f", because {REASONS[returned.cause]}" if returned.cause in REASONS else ""
 
 
-def _result(task: Outcome) -> str:
+def _result(task: Needed) -> str:
     """Format a task's output. An agent's, which has a `branch` field, is reduced to its summary."""
     output = task.output
     if (
         isinstance(output, dict)
         and "branch" in output
-        and (summary := output.get("message") or output.get("answer"))
+        and (summary := (task.work and output.get("message")) or output.get("answer"))
     ):
         return f"{task.task_id} ({task.state}): {indented(as_text(summary)[:OUTPUT_CHARS_MAX])}"
     return f"{task.task_id} ({task.state}): {as_text(output)[:OUTPUT_CHARS_MAX]}"
@@ -386,21 +389,23 @@ def _result(task: Outcome) -> str:
 def _earlier_rounds(context: Context) -> list[str]:
     """Return the prompt's sections with the summaries and answered questions of all rounds so far."""
     store = context.store
-    returned = returned_in(context.lease.brief)
-    summaries: dict[str, Returned | None] = {}
+    found = held(context)
+    returned = found.change.returned
+    summaries: dict[str, str | None] = {}  # with the reason for each round
     questions = []
-    for task in team_tasks.lineage_of(store, store.task(context.lease.task_id)):
-        # Approvals are left out, because they do not carry over to another round.
-        questions += [each for each in store.questions(task.task_id).questions if each.purpose == "general"]
-        if task.state == "done" and isinstance(output := stored_output(store, task.task_id), dict):
-            summaries[summary_of(str(output.get("answer") or ""))] = returned_in(task.brief)
+    for stored in (*history.earlier_changes(context), found):
+        for each in stored.rounds:
+            if isinstance(each.output, dict):
+                summaries[summary_of(str(each.output.get("answer") or ""))] = _reason_for(stored, each.number)
+        if stored is not found or found.change.round:  # otherwise the handover has them
+            # Approvals are left out, because they do not carry over to another round.
+            asked = (each for task_id in stored.task_ids for each in store.questions(task_id).questions)
+            questions += [each for each in asked if each.purpose == "general"]
     if returned and returned.summary not in summaries:  # retention has removed the first round
         summaries = {returned.summary: None, **summaries}
     rounds = (
-        f"{text}\n(This round was needed because {REASONS[sent_back.cause]}.)"
-        if sent_back and sent_back.cause in REASONS
-        else text
-        for text, sent_back in summaries.items()
+        f"{text}\n(This round was needed because {reason}.)" if reason else text
+        for text, reason in summaries.items()
         if text
     )
     answers = {
@@ -416,15 +421,12 @@ def _earlier_rounds(context: Context) -> list[str]:
     ]
 
 
-def _with_all_commits(store: Tessera, dependency: Outcome) -> Outcome:
-    """Give the result of a task that has landed several commits the messages of all of them."""
-    output = dependency.output
-    if not (isinstance(output, dict) and "branch" in output and round_of(dependency.task_id)[0]):
-        return dependency
-    chain = team_tasks.chain_of(store, team_tasks.attempts_of(store.task(dependency.task_id))[0])
-    landed = [output_of(store, each.task.task_id) for each in chain.landed_rounds] if chain else []
-    messages = dict.fromkeys(filter(None, (each.get("message") for each in (*landed, output))))
-    return replace(dependency, output=output | {"message": "\n".join(messages)})
+def _reason_for(stored: StoredChange, number: int) -> str | None:
+    """Return why a change had the round with this number, or None for the first round of new work."""
+    change = stored.change
+    causes = change.returned.causes if change.returned else ()
+    index = len(causes) - 1 - (change.round - number)  # the last cause is that of the current round
+    return REASONS.get(causes[index]) if 0 <= index < len(causes) else None
 
 
 def _other_tasks(context: Context) -> str:
@@ -432,59 +434,47 @@ def _other_tasks(context: Context) -> str:
 
     One with the same title is omitted, because it is another attempt at this very task.
     """
-    queue = context.lease.queue
-    own_id = team_tasks.original_id(context.lease.task_id)
-    own_title = _title(context.handover.title)
-    items = []
-    for name, state, label in (
-        (queue, "leased", "running"),
-        (queue, "ready", "queued"),
-        *(
-            (team_tasks.queue_for(queue), merge_state, "not merged yet")
-            for merge_state in ("leased", "ready", "waiting")
-        ),
-    ):
-        with suppress(Forbidden, NotFound, ScopeDenied):
-            items += [
-                f"{_title(task.title)} ({label})"
-                for task in context.store.overview(name, state, limit=TASKS_PER_STATE_MAX).tasks
-                if team_tasks.original_id(task.task_id) != own_id
-                and _title(task.title) != own_title
-                and _shares_target(context, task.task_id)
-            ]
+    own = held(context)
+    titles: dict[str, list[str]] = {label: [] for label in (*_STATES.values(), _LANDING)}
+    with suppress(Forbidden, NotFound, ScopeDenied):
+        page = context.store.code_changes(queue=own.task.queue, unfinished=True, limit=TASKS_READ_MAX)
+        for other in page.changes:
+            label = _LANDING if other.change.phase is Phase.LANDING else _STATES.get(other.task.state)
+            is_other_work = other.task.task_id != own.task.task_id and _title(other) != _title(own)
+            if label and is_other_work and _destination(other) == _destination(own):
+                titles[label].append(_title(other))
+    items = (f"{title} ({label})" for label, each in titles.items() for title in each[:TASKS_PER_STATE_MAX])
     # In some agent programs, `@` attaches a file.
     return section("Other tasks, which are not yours to do", dict.fromkeys(items)).replace("@", "")
 
 
-def _title(title: str) -> str:
-    return shortened(title.removeprefix(team_tasks.TITLE_PREFIX), TITLE_CHARS)
+def _title(stored: StoredChange) -> str:
+    return shortened(stored.title, TITLE_CHARS)
 
 
-def _shares_target(context: Context, task_id: str) -> bool:
-    """Return False if this task is a delegated change, and the other has another team or target."""
-    change = call_in(context.lease.brief).change
-    if change is None:
-        return True
-    other = call_in(Round.newest(context.store, task_id).task.brief).change
-    return bool(other and (other.target, team_of(other.lander)) == (change.target, team_of(change.lander)))
+def _destination(stored: StoredChange) -> tuple[bool, str, str]:
+    """Return what two changes have in common if the work of one can affect the other."""
+    assignment = stored.change.assignment
+    return assignment.is_read_only, assignment.merge.target, team_of(assignment.merge.lander)
 
 
-def related_work(store: Tessera, lease: Lease, title: str) -> list[str]:
+def related_work(context: Context) -> list[str]:
     """Return the sections on related tasks that failed and on lessons from similar work. Each may be "".
 
     They are optional, so an error of the store, such as a key without the `store` scope, only omits them.
     """
+    store = context.store
+    lease = context.lease
     failed: list[briefing.Failure] = []
     rivals: list[str] = []
     with suppress(TesseraError):
-        rivals += rivals_of(store, lease)
+        rivals += history.rival_ids(context)
         failed += briefing.failed_relatives(store, lease.children, lease.dependencies)
     omitted = [*failed, briefing.Failure("a competing attempt", rivals, "")]
+    subject = briefing.subject_of(team_tasks.leased_title(context), lease.kind, lease.brief)
     return [
         _headed("Why related tasks failed", briefing.quoted_failures(failed)),
-        lessons_section(
-            store, lease.queue, *briefing.subject_of(title, lease.kind, lease.brief), known=omitted
-        ),
+        lessons_section(store, lease.queue, *subject, known=omitted),
     ]
 
 

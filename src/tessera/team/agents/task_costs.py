@@ -14,9 +14,9 @@ import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from tessera.changes.names import LANDING_QUEUE_SUFFIX
 from tessera.changes.usage import Used
 from tessera.core.errors import Forbidden, NotFound, TesseraError
-from tessera.landing.lifecycle import team_tasks
 from tessera.library import Tessera
 
 if TYPE_CHECKING:
@@ -72,8 +72,8 @@ def price_of(run: AgentRun) -> float | None:
 def spent_on(store: Tessera, queue: str, since: str | None = None) -> Used:
     """Return the dollars and tokens spent on a queue's tasks, including the reviews of their work."""
     costs = [store.costs(queue, since)]
-    with suppress(Forbidden, NotFound):  # there is no merge queue, or the key may not read it
-        costs.append(store.costs(team_tasks.queue_for(queue), since))
+    with suppress(Forbidden, NotFound):  # no workflow has landed anything, or the key may not read it
+        costs.append(store.costs(queue + LANDING_QUEUE_SUFFIX, since))
     return Used(
         sum(cost.total_usd for cost in costs),
         sum(cost.tokens for cost in costs),

@@ -20,10 +20,10 @@ from typing import Final
 import psutil
 
 from tessera.api.prompt_sections import bullets
-from tessera.changes.calls import call_in
 from tessera.core.purposes import FOR_PERSON
 from tessera.core.system.processes import PROCESS_ERRORS
 from tessera.landing.lifecycle.agent_checkpoint import ACCEPT, Checkpoint, Outcome, Report
+from tessera.landing.lifecycle.held_change import change_of
 from tessera.landing.lifecycle.team_tasks import is_held
 from tessera.landing.lifecycle.work import fitted
 from tessera.queue.models import Handover, Question
@@ -65,7 +65,7 @@ class Ending:
         self._saved = saved
         self._worktree = worktree
         self._redact = transcript.current().redact
-        self._is_read_only = call_in(context.lease.brief).is_read_only  # its files do not matter
+        self._is_read_only = change_of(context).assignment.is_read_only  # its files do not matter
         self._background: Background | None = None
         self.report: Report | None = None
         self._reminded: set[str] = set()
@@ -214,7 +214,9 @@ class Ending:
 
     def _unseen(self) -> list[Question]:
         handover = self._context.store.handover(self._context.lease.task_id)
-        return [question for question in _asked(handover) if question.question_id not in self._saved.seen]
+        since = change_of(self._context).since
+        in_this_round = (question for question in _asked(handover) if question.asked_at >= since)
+        return [question for question in in_this_round if question.question_id not in self._saved.seen]
 
 
 def _asked(handover: Handover) -> list[Question]:

@@ -1,33 +1,35 @@
 """Build the worker that runs agents on a repository, from a `WorkerSpec`.
 
-A claimed task passes two gates before its agent runs. `Gate` waits until its dependencies are merged, and
-`VerificationGate` until the setup and the tests are known to work.
+Before a claimed task's agent runs, `DependencyCheck` looks at how its dependencies have ended, and
+`VerificationGate` waits until the setup and the tests are known to work.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from tessera.changes.names import JOIN_KIND
+from tessera.core.errors import Forbidden, InvalidState, RateLimited, ScopeDenied, Unavailable
 from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import Runtime
 from tessera.landing.dependencies import blocked
-from tessera.landing.lifecycle import team_tasks
+from tessera.landing.lifecycle import held_change, team_tasks
 from tessera.library import Tessera
+from tessera.queue.models import Lease
 from tessera.repository.git.repository import Repository
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
 from tessera.team.agents.agent_limits import AgentLimits
 from tessera.team.agents.command import ShellCommandHandler
-from tessera.team.agents.dependency_gate import Gate
+from tessera.team.agents.dependency_check import DependencyCheck
 from tessera.team.agents.handler import Settings
 from tessera.team.supervisor import cleanup
 from tessera.team.verification.gate import VerificationGate
-from tessera.worker import Worker
+from tessera.worker import Context, Release, Unfit, Worker
 from tessera.worker.attempt import Handler
 from tessera.worker.circuit_breaker import CircuitBreaker
 from tessera.worker.claim_loop import MayClaim
@@ -90,8 +92,11 @@ def agent_worker(
             "://" in location or repository.root not in Path(location).resolve().parents
         )
     workspaces = Workspaces.open(repository, spec.workspace, spec.sandbox, say)
-    for queue in spec.queues if spec.lands else ():
-        team_tasks.define_queue_for(store, queue)
+    for queue in spec.queues:
+        with suppress(Forbidden, ScopeDenied):
+            store.define_queue(queue, coding_agents=True)
+        if spec.lands:
+            team_tasks.define_queue_for(store, queue)
     cleanup.end_orphans(repository)
     limits = AgentLimits(store, spec, say, runtime)
     settings = Settings(spec, repository, workspaces, limits, store_env, say, runtime)
@@ -109,34 +114,48 @@ def agent_worker(
         listener=reporter,
         runtime=runtime,
     )
-    pull_requests = spec.lands and repository.uses_pull_requests
-    gate = Gate(
-        store,
-        say,
-        has_lander=spec.is_supervised or pull_requests,
-        lands=spec.lands,
-        pull_requests=pull_requests,
-        gates=spec.landing.gates,
-    )
     monitor = blocked.Monitor(store, spec.queues)
     with _handler(settings, store, breaker) as (handler, may_claim):
 
         async def before_claim() -> float | list[str]:
-            await asyncio.to_thread(monitor.resume_if_due, runtime)
             if drain and await asyncio.to_thread(monitor.blocks_everything, spec.queues):
                 say("stopping: the remaining tasks depend on tasks that failed. To see them: tessera status")
                 worker.stop()
-            decision = await may_claim()
-            return await asyncio.to_thread(gate.claim_delay, spec.queues) or decision
+            return await may_claim()
 
         watched = reporter.watch(handler, is_agent=agents.program is not None)
         verified = VerificationGate(spec, workspaces, say).guard(watched)
         handled_kinds = (*kinds, JOIN_KIND) if kinds else ()  # none means all
-        worker.handles(*handled_kinds)(gate.guard(verified))
+        worker.handles(*handled_kinds)(_holding(verified, DependencyCheck(spec, say)))
         survive_pauses(worker)
         wake_on_arrival(worker)
         worker.ask_before_claims(before_claim)
         yield worker
+
+
+def _holding(handler: Handler, check: DependencyCheck) -> Handler:
+    """Wrap an async task handler, so that it gets only changes that are held and may start."""
+
+    def prepare(context: Context) -> Any:
+        if context.lease.kind == JOIN_KIND:
+            return check.join(context)
+        try:
+            held_change.hold(context)
+        except InvalidState as error:
+            raise Unfit(
+                f"the queue {context.lease.queue} is not set up for coding agents, and this API key may not"
+                " change that. Start an agent's worker on it once with an admin key"
+            ) from error
+        return check.obstacle(context)
+
+    async def guarded(lease: Lease, context: Context) -> Any:
+        try:
+            outcome = await asyncio.to_thread(prepare, context)
+        except (Unavailable, RateLimited):
+            return Release(1)
+        return await handler(lease, context) if outcome is None else outcome
+
+    return guarded
 
 
 @contextmanager

@@ -117,12 +117,6 @@ def refusal(
     return "\n".join([*reasons[:FILES_SHOWN_MAX], *more]) or None
 
 
-def alone_of(store: Tessera, task_id: str) -> list[str]:
-    """Return the names of the exclusive locks that a running task holds, such as `path:src`."""
-    held = (task for worker in store.workers() for task in worker.tasks if task.task_id == task_id)
-    return next((task.alone for task in held), [])
-
-
 def _locked_paths(task: models.HeldTask) -> list[str]:
     return [canonical(name).removeprefix(PATH).strip("/") for name in task.alone if name.startswith(PATH)]
 

@@ -1,8 +1,7 @@
 """Commit an agent's finished work, push it for other machines, and build the task's output.
 
 `saved` is the attempt's checkpoint, and `saved.worktree` has the task's branch and the commit that it started
-from (`base`). A *landing* is the task that reviews, checks and merges the branch. Work that is sent back gets
-another *round*, in a new task.
+from (`base`).
 """
 
 from __future__ import annotations
@@ -16,13 +15,16 @@ from typing import Any, Final
 
 import msgspec
 
-from tessera.changes.calls import call_in
+from tessera.changes.assignments import Delivery
+from tessera.changes.change import Work
+from tessera.changes.events import Submitted
 from tessera.changes.problems import Kind
 from tessera.changes.stored import MERGES_BASE, REMOVES_FILES, WARNINGS
+from tessera.changes.usage import used_by
 from tessera.core.limits import CHECKPOINT_BYTES_MAX
 from tessera.core.text.safe_text import visible
 from tessera.landing.gates.inspection import Inspection
-from tessera.landing.lifecycle import commit_message, delivery, other_clones, team_tasks
+from tessera.landing.lifecycle import commit_message, delivery, held_change, other_clones
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Finished
 from tessera.landing.lifecycle.commit_message import (
     INTERIM_SUBJECTS,
@@ -31,18 +33,10 @@ from tessera.landing.lifecycle.commit_message import (
     with_trailers,
     without_ci_markers,
 )
+from tessera.landing.lifecycle.held_change import change_of
 from tessera.landing.lifecycle.origin import origin_in
 from tessera.landing.lifecycle.team_tasks import leased_title
-from tessera.landing.lifecycle.work import (
-    Returned,
-    Work,
-    fitted,
-    output_for,
-    returned_in,
-    shortened_answer,
-    stored_output,
-    work_in,
-)
+from tessera.landing.lifecycle.work import fitted, output_for, shortened_answer
 from tessera.landing.merging import merged_bases
 from tessera.plans.identity import source_in
 from tessera.repository import blockers, transcript
@@ -60,6 +54,7 @@ from tessera.repository.git.worktrees import TaskBranch
 from tessera.team.agents.committing import ignored_files, path_locks
 from tessera.team.agents.committing.commit_hooks import CommitHooks, Rejected, RunCommand
 from tessera.worker import Context, Failed
+from tessera.worker.outcomes import HandOn
 
 WARNINGS_MAX: Final = 4
 WARNING_BYTES_MAX: Final = 1_000
@@ -92,10 +87,9 @@ def finish(
     Raise `Failed` if the changes are rejected. Raise `Blocked` for a problem on this
     machine, such as a full disk.
     """
-    lease = context.lease
     title = leased_title(context)
-    call = call_in(lease.brief)
-    repository = repository.toward(call.change)
+    change = change_of(context)
+    repository = repository.toward(change.assignment.merge)
     saved.answer = saved.report = None
     bytes_per_text = (
         max(0, CHECKPOINT_BYTES_MAX - CHECKPOINT_RESERVE_BYTES - len(msgspec.json.encode(saved))) // 2
@@ -103,7 +97,7 @@ def finish(
     task_branch = saved.worktree
     saved.answer = fitted(answer, bytes_per_text)  # the message gets the other half
     saved.save(context)  # whatever happens next, the agent is not paid again for this attempt
-    if call.change and returned_in(lease.brief) and saved.outcome == "no_change":
+    if change.returned and not change.assignment.is_read_only and saved.outcome == "no_change":
         with suppress(GitError, OSError):  # the commit below reports such an error
             saved.is_reply = (
                 branches.is_untouched(worktree, task_branch.branch) and not worktree.has_changes()
@@ -113,7 +107,7 @@ def finish(
     warn = partial(_warn, context, saved, title, say)
     ignored = None
     try:
-        if call.is_read_only:
+        if change.assignment.is_read_only:
             worktree.repair_link()
             worktree.git.run("reset", "--quiet", "--hard", task_branch.base)
             worktree.git.run("clean", "--quiet", "-ffd")
@@ -158,62 +152,60 @@ def finish(
     saved.finished = Finished(shortened_answer(answer), commit, message, saved.outcome)
 
 
-def output(repository: Repository, context: Context, saved: Checkpoint, *, lands: bool) -> dict[str, Any]:
-    """Build the output of a finished task: the agent's answer, branch, commit and diff.
+def submission(
+    repository: Repository, context: Context, saved: Checkpoint, author: str | None, *, can_land: bool
+) -> HandOn:
+    """Return the outcome that submits a finished attempt, with the agent's answer, branch, commit and diff.
 
-    If `lands` is True, also enqueue a task that merges the branch, or has a task without changes accepted.
+    Unless the worker `can_land`, the commits stay on the agent's branch.
     """
     assert saved.finished is not None
-    store = context.store
-    lease = context.lease
-    task_branch = saved.worktree
     finished = saved.finished
-    title = leased_title(context)
-    returned = returned_in(lease.brief)
-    warnings = {WARNINGS: saved.warnings} if saved.warnings else {}
-    has_pull_request = lands and returned is not None and returned.pull_request is not None
-    if finished.commit == task_branch.base and not has_pull_request:  # its landing must conclude it
-        ticks_plan = repository.landing.tick and source_in(lease.brief)
-        needs_acceptance = finished.outcome == "done" or ticks_plan or returned or origin_in(lease.brief)
-        if lands and needs_acceptance and not delivery.is_exempt(store, store.task(lease.task_id)):
-            _enqueue_landing(context)
-        elif lands and ticks_plan:
-            team_tasks.enqueue_tick(store, lease.queue, lease.task_id, title, task_branch.base)
-        return {"answer": finished.answer, "branch": None, "outcome": finished.outcome, **warnings}
+    change = change_of(context)
+    lands = can_land and change.assignment.delivery in (Delivery.MERGE, Delivery.FILES)
+    # The merge worker must conclude a pull request, even if nothing is left of its work.
+    has_pull_request = lands and change.returned is not None and change.returned.pull_request is not None
+    if finished.commit == saved.worktree.base and not has_pull_request:
+        work = None
+        output: dict[str, Any] = {"answer": finished.answer, "branch": None, "outcome": finished.outcome}
+        lands = lands and _needs_merge_worker(repository, context, finished)
+    else:
+        work = _work(repository, saved, finished)
+        redact = transcript.of(context).redact if repository.landing.gates else str
+        output = output_for(repository.clone.git, work, finished.answer, redact)
+        target = repository.toward(change.assignment.merge)
+        details = {
+            "justification": saved.justification,
+            REMOVES_FILES: saved.removes_files,
+            MERGES_BASE: lands and bool(merged_bases.in_work(target, work, saved.worktree.base)),
+        }
+        output |= {name: value for name, value in details.items() if value}
+    if saved.warnings:
+        output[WARNINGS] = saved.warnings
+    if change.assignment.keeps_branch:
+        used = used_by(context.store, context.lease.task_id)
+        output |= {"task": context.lease.task_id, "cost_usd": used.usd, "unpriced": used.unpriced}
+    return held_change.report(Submitted(work, lands, author), output)
+
+
+def _work(repository: Repository, saved: Checkpoint, finished: Finished) -> Work:
     git = repository.clone.git
     includes = tuple(commit for commit in saved.includes if git.is_ancestor(commit, finished.commit))
-    work = Work(
-        task_branch.branch,
-        finished.commit,
-        task_branch.base,
-        tuple(saved.other_bases),
-        includes,
-        finished.message,
-    )
-    target = repository.toward(call_in(lease.brief).change)
-    merges_base = lands and merged_bases.in_work(target, work, task_branch.base)
-    if lands:
-        _enqueue_landing(context)
-    return (
-        output_for(
-            git, work, finished.answer, transcript.of(context).redact if repository.landing.gates else str
-        )
-        | ({"justification": saved.justification} if saved.justification else {})
-        | ({REMOVES_FILES: True} if saved.removes_files else {})
-        | ({MERGES_BASE: True} if merges_base else {})
-        | warnings
+    place = saved.worktree
+    return Work(
+        place.branch, finished.commit, place.base, tuple(saved.other_bases), includes, finished.message
     )
 
 
-def resubmit(context: Context, returned: Returned) -> dict[str, Any]:
-    """Enqueue another landing for the latest work of an earlier round, and return that work's output."""
-    store = context.store
-    lease = context.lease
-    earlier = reversed(team_tasks.lineage_of(store, store.task(lease.task_id)))
-    outputs = filter(work_in, (stored_output(store, task.task_id) for task in earlier))
-    _enqueue_landing(context)
-    work = {name: getattr(returned, name) for name in Work.__struct_fields__}
-    return next(outputs, None) or {"answer": returned.summary, **work}
+def _needs_merge_worker(repository: Repository, context: Context, finished: Finished) -> bool:
+    """Return True if a result without a commit must be ticked in its plan, or accepted by a person."""
+    brief = context.lease.brief
+    if repository.landing.tick and source_in(brief):
+        return True
+    expects_work = finished.outcome == "done" or change_of(context).returned or origin_in(brief)
+    return bool(expects_work) and not delivery.is_exempt(
+        context.store, context.store.code_change(context.lease.task_id)
+    )
 
 
 def _warn(
@@ -232,15 +224,6 @@ def _warn(
     if not is_routine:
         say(f"warning: {title}: {text}")
         context.note(short)
-
-
-def _enqueue_landing(context: Context) -> None:
-    store = context.store
-    lease = context.lease
-    title = leased_title(context)
-    team_tasks.enqueue_landing(
-        store, lease.queue, lease.task_id, title, path_locks.alone_of(store, lease.task_id)
-    )
 
 
 def _share(

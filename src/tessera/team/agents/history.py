@@ -1,0 +1,40 @@
+"""Look up what a held change continues, and what it competes with."""
+
+from __future__ import annotations
+
+from tessera.changes.lookups import find_change
+from tessera.changes.models import Round, StoredChange
+from tessera.landing.lifecycle.held_change import change_of, held
+from tessera.worker import Context
+
+
+def earlier_changes(context: Context) -> list[StoredChange]:
+    """Return the changes that the held one follows up, oldest first, unless retention has removed them."""
+    store = context.store
+    change = change_of(context)
+    calls = (*change.assignment.earlier, *(change.returned.tasks if change.returned else ()))
+    earlier = [found for task_id in dict.fromkeys(calls) if (found := find_change(store, task_id))]
+    while change.follows and (followed := find_change(store, change.follows)):
+        earlier.insert(0, followed)
+        change = followed.change
+    return earlier
+
+
+def earlier_rounds(context: Context) -> list[Round]:
+    """Return the rounds before the current one, including those of the earlier changes, oldest first."""
+    found = held(context)
+    own = [each for each in found.rounds if each.number < found.change.round]
+    return [each for earlier in earlier_changes(context) for each in earlier.rounds] + own
+
+
+def task_ids(context: Context) -> list[str]:
+    """Return the ids of the held task, of those that it retries, and of the earlier changes' tasks."""
+    return [task_id for each in (*earlier_changes(context), held(context)) for task_id in each.task_ids]
+
+
+def rival_ids(context: Context) -> set[str]:
+    """Return the ids of the tasks of the competing attempts, which are kept from the agent."""
+    change = change_of(context)
+    others = [each for each in change.assignment.merge.attempts if each != change.change_id]
+    rivals = context.store.code_changes(task_ids=others).changes if others else []
+    return {task_id for rival in rivals for task_id in rival.task_ids}
