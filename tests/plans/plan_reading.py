@@ -10,7 +10,7 @@ def read(text, name="plan.md", format=None):
     planned = tasks.of(doubts.settled(importer.parse_plan(text, name, format)), "q")
     titles = {task.task_id: task.item.title for task in planned}
     return [
-        "<".join([task.item.title, *sorted(titles[name] for name in task.request.get("depends_on", ()))])
+        "<".join([task.item.title, *sorted(titles[name] for name in task.request.get("needs", ()))])
         for task in planned
     ]
 

@@ -15,7 +15,7 @@ def waits(plan: Plan) -> list[str]:
     planned = tasks.of(plan, "q")
     titles = {task.task_id: task.item.title for task in planned}
     return [
-        " ".join([f"{task.item.title}:", *map(titles.__getitem__, task.request.get("depends_on", ()))])
+        " ".join([f"{task.item.title}:", *map(titles.__getitem__, task.request.get("needs", ()))])
         for task in planned
     ]
 
@@ -72,7 +72,7 @@ def test_a_reference_may_lead_out_of_an_excerpt() -> None:
 def test_large_phases_need_a_linear_number_of_dependencies() -> None:
     plan = phases(1_001)
     planned = tasks.of(plan, "q")
-    after = {task.task_id: task.request.get("depends_on", []) for task in planned}
+    after = {task.task_id: task.request.get("needs", []) for task in planned}
     assert max(map(len, after.values())) == 100
     assert sum(map(len, after.values())) == 2 * 1_001 + 10
     awaited = list(after[planned[-1].task_id])

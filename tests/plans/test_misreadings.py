@@ -57,7 +57,7 @@ def test_tasks_and_order(text: str, expected: list[str]) -> None:
     planned = tasks.of(plan, "q")
     titles = {task.task_id: task.item.title for task in planned}
     assert [
-        "<".join([task.item.title, *sorted(titles[name] for name in task.request.get("depends_on", ()))])
+        "<".join([task.item.title, *sorted(titles[name] for name in task.request.get("needs", ()))])
         for task in planned
     ] == expected
     assert "End of" not in preview.tree(plan, planned)

@@ -26,7 +26,7 @@ def order(plan: Plan) -> list[str]:
     planned = tasks.of(plan, "q")
     titles = {task.task_id: task.item.title for task in planned}
     return [
-        "<".join([task.item.title, *sorted(titles[other] for other in task.request.get("depends_on", ()))])
+        "<".join([task.item.title, *sorted(titles[other] for other in task.request.get("needs", ()))])
         for task in planned
     ]
 

@@ -27,7 +27,9 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import structs
 
-from tessera.changes.names import original_id
+from tessera.changes.change import LEFT_PLAN, Ending, Phase
+from tessera.changes.lookups import all_changes
+from tessera.changes.models import StoredChange
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_items, all_pages
@@ -44,6 +46,10 @@ BriefOf = Callable[[str], Mapping[str, Any] | None]  # returns the brief of the 
 _AFTER_BODY: Final = re.compile(r"\n\n(?:Section|Item|It is a part of): ")  # in a plan without a file
 _KEY: Final = re.compile(r"^Item: (.+)", re.MULTILINE)
 _ITEM_KEY: Final = re.compile(r"^Item: #?(\d+)$", re.MULTILINE)  # in a task's instructions
+REASONS: Final = {  # for which a plan cancels a task
+    Ending.REPLACED: "Replaced by a newer version from its plan",
+    Ending.CLOSED_IN_PLAN: "Its item in the plan is no longer open",
+}
 
 
 class StoredTasks:
@@ -53,13 +59,20 @@ class StoredTasks:
         self._store = store
         self.by_id = {task.task_id: task for task in _all_tasks(store, queue)}  # oldest first
         self._successors = {task.requeued_from: task for task in self.by_id.values() if task.requeued_from}
-        self.from_plans = [task for task in self.by_id.values() if _is_from_plan(task)]
+        changes = all_changes(store, queue) if self.by_id else ()
+        self.changes: dict[str, StoredChange] = {name: each for each in changes for name in each.task_ids}
+        follow_ups = {task_id for task_id, each in self.changes.items() if each.change.follows}
+        own = (task for task in self.by_id.values() if task.task_id not in follow_ups)
+        self.from_plans = list(filter(_is_from_plan, own))
 
     def latest(self, task_id: str) -> TaskView | None:
         """Return the task `task_id`, or its newest replacement if it was requeued.
 
         Return None if the task is not stored.
         """
+        found = self.changes.get(task_id)
+        if found and found.task.task_id in self.by_id:
+            task_id = found.task.task_id
         task = self._successors.get(task_id) or self.by_id.get(task_id)
         while task is not None and task.task_id in self._successors:
             task = self._successors[task.task_id]
@@ -69,6 +82,22 @@ class StoredTasks:
         """Return the task `task_id` or its newest replacement, or None if that has ended."""
         task = self.latest(task_id)
         return task if task and task.state not in ENDED_STATES else None
+
+    def ending(self, task: TaskView) -> Ending | None:
+        """Return how a change has ended. Any other task has no ending."""
+        found = self.changes.get(task.task_id)
+        return found.change.ending if found else None
+
+    def has_left_plan(self, task: TaskView) -> bool:
+        """Return True if a task was cancelled because its item was edited or closed."""
+        if task.task_id in self.changes:
+            return self.ending(task) in LEFT_PLAN
+        return task.cancel_reason in REASONS.values()
+
+    def is_past_first_run(self, task: TaskView) -> bool:
+        """Return True if a task is a change whose first agent has finished or was redirected."""
+        found = self.changes.get(task.task_id)
+        return found is not None and (found.change.phase is not Phase.WORKING or found.change.round > 0)
 
     def is_taken(self, task_id: str) -> bool:
         """Return True if `task_id` is in use in any queue, or was used by a task that has been deleted."""
@@ -481,7 +510,7 @@ def task_ids_by_name(store: Tessera, name: str) -> list[str]:
     numbered = {  # moving an item changes its id, but not its title
         (task.queue, source.title): task.task_id
         for task, source in items
-        if source.number and str(source.number) == number and original_id(task.task_id) == task.task_id
+        if source.number and str(source.number) == number
     }
     if not numbered:
         return []

@@ -41,7 +41,7 @@ def tree(plan: Plan, planned: Sequence[PlannedTask], counts: Counts | None = Non
     names = {task.task_id: _task_name(task.task_id, numbers.get(item, 0)) for item, task in tasks.items()}
     sizes: dict[str, int] = {}
     for join in (task for task in planned if task.is_join):
-        sizes[join.task_id] = sum(sizes.get(name, 1) for name in join.request["depends_on"])
+        sizes[join.task_id] = sum(sizes.get(name, 1) for name in join.request["needs"])
         names[join.task_id] = f"{sizes[join.task_id]:,} tasks"
     parts = group_by(reversed(plan.items), lambda item: item.parent)
     lines: list[str] = []
@@ -94,7 +94,7 @@ def summary(
     if counts and counts.closed:
         line += f", {len(counts.closed):,} cancelled"
     unfinished = [task for task in planned if not counts or counts.statuses.get(task.item) not in NOT_RUN]
-    independent = sum("depends_on" not in task.request for task in unfinished)
+    independent = sum("needs" not in task.request for task in unfinished)
     if independent > 1:
         line += f"; {independent:,} may run at the same time"
         line += " (--sequential runs them in order)" if advise else ""
@@ -147,7 +147,7 @@ def warnings(plan: Plan) -> list[str]:
 
 def _task_details(task: PlannedTask, status: Status, names: dict[str, str]) -> list[str]:
     item = task.item
-    after = [names[name] for name in task.request.get("depends_on", ()) if name in names]
+    after = [names[name] for name in task.request.get("needs", ()) if name in names]
     more = f" and {len(after) - _NAMED_MAX} more" if len(after) > _NAMED_MAX else ""
     details = [
         f"line {item.place.line}",
@@ -192,7 +192,7 @@ def changes_of(planned: Sequence[PlannedTask], counts: Counts, removed: Sequence
 
 def out_of_turn(planned: Sequence[PlannedTask], counts: Counts) -> Item | None:
     """Return an item that the file lists before an equal one that was queued earlier, and so starts first."""
-    independent = (task.item for task in planned if not task.request.get("depends_on") and not task.is_join)
+    independent = (task.item for task in planned if not task.request.get("needs") and not task.is_join)
     queued = [item for item in independent if item in counts.unstarted and item in counts.numbers]
     for item, later in pairwise(queued):
         if item.priority == later.priority and counts.numbers[item] > counts.numbers[later]:

@@ -3,7 +3,7 @@
 Every write is idempotent and dependencies are stored first, so an interrupted run can simply be repeated.
 
 A task's *brief* is its input, with the instructions under "do". A *join* is a task that only waits for
-others. A coding task that is done is still *landing* until its commits are merged into the *target* branch.
+others. A coding task is done once its work is delivered, usually into the *target* branch.
 """
 
 from __future__ import annotations
@@ -17,11 +17,14 @@ from itertools import groupby
 from typing import Final
 
 from tessera.api.keys import is_admin
+from tessera.changes import steering
 from tessera.changes.acceptance import REPORT
-from tessera.changes.names import CLOSED_IN_PLAN, JOIN_KIND, LEFT_PLAN, REPLACED
+from tessera.changes.change import Ending, Phase
+from tessera.changes.lookups import find_change
+from tessera.changes.names import JOIN_KIND
 from tessera.core.limits import DEPENDENCIES_PER_TASK_MAX
 from tessera.core.states import ENDED_STATES
-from tessera.core.task_addresses import recipient_of
+from tessera.core.task_addresses import DEPTH, ORIGIN, origin_of, recipient_of
 from tessera.library import Tessera
 from tessera.plans import identity, matching
 from tessera.plans.model import Item, Plan
@@ -65,14 +68,14 @@ class History:
         holding: Those of them whose dependents must not be enqueued.
         ticked: The items that run again although the file marks them as done.
         dropped: The ids of the tasks to cancel, because the user has removed their items.
-        landing: The ids of the tasks whose work is on its way to the target.
+        merged: The ids of the unfinished tasks whose work has just reached the target.
     """
 
     statuses: dict[Item, Status] = field(default_factory=dict)
     holding: set[Item] = field(default_factory=set)
     ticked: set[Item] = field(default_factory=set)
     dropped: set[str] = field(default_factory=set)
-    landing: set[str] = field(default_factory=set)
+    merged: set[str] = field(default_factory=set)
 
 
 @dataclass
@@ -82,7 +85,7 @@ class Counts:
     Attributes:
         statuses: The status of each unfinished plan item, such as new or already queued.
         unmatched: Unfinished tasks in the queue that came from a plan but are not in this one.
-        unmatched_landings: Such tasks whose work only has to land.
+        unmatched_landings: Such tasks whose agent has already finished once.
         closed: The tasks that are cancelled because their items are no longer open, by id.
         numbers: The number by which commands know an item's task, if it has one.
         unstarted: The items whose tasks have yet to start.
@@ -127,10 +130,21 @@ def compare(
 
 
 def store(
-    store: Tessera, plan: Plan, planned: Sequence[PlannedTask], queue: str, history: History | None = None
+    store: Tessera,
+    plan: Plan,
+    planned: Sequence[PlannedTask],
+    queue: str,
+    history: History | None = None,
+    *,
+    as_job: bool = False,
 ) -> Counts:
-    """Enqueue the new tasks in `planned`, update the changed ones, and return what `compare` would."""
+    """Enqueue the new tasks in `planned`, update the changed ones, and return what `compare` would.
+
+    With `as_job`, the new tasks join the job of the queue's unfinished plan items, or else form a new one.
+    """
     changes = _Changes(store, plan, planned, queue, history or History())
+    if as_job:
+        changes.label_job()
     changes.write()
     return changes.counts
 
@@ -150,7 +164,7 @@ class _Changes:
         self._ids: dict[str, str] = {}  # from the planned id to the one in the store
         self._new: dict[str, PlannedTask] = {}
         self._edited: dict[str, PlannedTask] = {}
-        self._cancelled: dict[str, str] = {}  # the reason for each id
+        self._cancelled: dict[str, Ending] = {}  # by id
         self._fingerprints: dict[str, int] = {}
         self._overtaken: list[str] = []  # in a sequential run: unfinished tasks that the last item passed
         self._last_number = max((identity.number_in(task.brief) for task in stored.from_plans), default=0)
@@ -171,13 +185,23 @@ class _Changes:
         unlisted = [
             stored_task.task_id for stored_task in stored.from_plans if stored_task.task_id not in listed
         ]
-        self.counts.unmatched_landings = self._landing(unlisted)
         for old in self._unfinished(unlisted):
-            if old.task_id in history.dropped:
-                self._cancelled[old.task_id] = CLOSED_IN_PLAN
+            if stored.is_past_first_run(old):
+                self.counts.unmatched_landings.append(old)
+            elif old.task_id in history.dropped:
+                self._cancelled[old.task_id] = Ending.CLOSED_IN_PLAN
                 self.counts.closed[old.task_id] = old
             else:
                 self.counts.unmatched.append(old)
+
+    def label_job(self) -> None:
+        """Give the new tasks the labels of a job, as if a lead had delegated them."""
+        unfinished = self._unfinished(task.task_id for task in self._stored.from_plans)
+        origins = ((task.labels or {}).get(ORIGIN) for task in unfinished)
+        origin = next(filter(None, origins), origin_of(" ".join(["plan", *self._new])))
+        for task in self._new.values():
+            if not task.is_join:
+                task.request["labels"] = {ORIGIN: origin, DEPTH: "1"}
 
     def write(self) -> None:
         """Apply the changes. Agents may have started or finished some tasks since those were read."""
@@ -189,7 +213,7 @@ class _Changes:
         needed: set[str] = set()
         for task in reversed(self._new.values()):
             if not task.is_join or task.task_id in needed:
-                needed.update((task.task_id, *task.request.get("depends_on", ())))
+                needed.update((task.task_id, *task.request.get("needs", ())))
         for task in self._new.values():  # the tasks of a batch would be equally old, and start in any order
             if task.task_id in needed:
                 self._store.enqueue(task.request)
@@ -204,19 +228,19 @@ class _Changes:
                 del self._new[task.task_id]
                 task.task_id = old.task_id
                 self.counts.statuses[task.item] = self._refuse_change(task.item, old.task_id)
-            elif after := task.request.get("depends_on"):
-                task.request["depends_on"] = [kept.get(dependency, dependency) for dependency in after]
+            elif after := task.request.get("needs"):
+                task.request["needs"] = [kept.get(dependency, dependency) for dependency in after]
         for task_id in sorted(ended & self.counts.closed.keys()):
             self.counts.unmatched_landings.append(self.counts.closed.pop(task_id))
 
     def _close(self, item: Item, task_ids: Sequence[str | None]) -> None:
         """Cancel the unstarted tasks of an item that was ticked, or is skipped for another reason."""
-        for task in (*self._unfinished(task_ids), *self._landing(task_ids)):
+        for task in self._unfinished(task_ids):
             source = identity.source_in(task.brief)
             if source and source.was_ticked:
                 continue
             if self._may_replace([task]):
-                self._cancelled[task.task_id] = CLOSED_IN_PLAN
+                self._cancelled[task.task_id] = Ending.CLOSED_IN_PLAN
                 self.counts.closed[task.task_id] = task
             else:
                 started = f"has already started. To stop it: tessera tasks cancel {task.task_id}"
@@ -229,7 +253,9 @@ class _Changes:
 
     def _refuse_change(self, item: Item, task_id: str) -> Status:
         """Warn that an edit cannot reach a task that has started or ended. Return the item's status."""
-        if self._store.task(task_id).state in ENDED_STATES:
+        task = self._store.task(task_id, follow=True)
+        found = find_change(self._store, task_id)
+        if task.state in ENDED_STATES or (found and found.change.phase is Phase.LANDING):
             self._refuse(
                 item, f"is not queued, so changes do not reach it. Use: tessera retry {task_id} -m TEXT"
             )
@@ -253,21 +279,15 @@ class _Changes:
             self._register(task, last_id)
             return
         if self._may_replace(unfinished):
-            self._cancelled |= dict.fromkeys((old.task_id for old in unfinished), REPLACED)
+            self._cancelled |= dict.fromkeys((old.task_id for old in unfinished), Ending.REPLACED)
         if done:
             task.request["brief"]["do"] += _WORKED_ON + "".join(f"\n- {part.title}" for part in done)
         self._add(task, stored_id)
 
     def _unfinished(self, task_ids: Iterable[str | None]) -> list[TaskView]:
         tasks = (self._stored.unfinished(task_id) for task_id in task_ids if task_id)
-        return [task for task in tasks if task and task.queue == self._queue]
-
-    def _landing(self, task_ids: Iterable[str | None]) -> list[TaskView]:
-        tasks = (self._stored.latest(task_id) for task_id in task_ids if task_id)
-        return [task for task in tasks if task and self._is_landing(task)]
-
-    def _is_landing(self, task: TaskView) -> bool:
-        return task.state == "done" and task.task_id in self._history.landing
+        unmerged = (task for task in tasks if task and task.task_id not in self._history.merged)
+        return [task for task in unmerged if task.queue == self._queue]
 
     def _may_replace(self, tasks: Sequence[TaskView]) -> bool:
         return not tasks or (self._may_edit and not any(map(self._has_started, tasks)))
@@ -275,11 +295,9 @@ class _Changes:
     def _add(self, task: PlannedTask, stored_id: str | None) -> None:
         """Translate a planned task's dependencies to their stored ids, and record what to write for it."""
         request = task.request
-        is_held = not self._holding.isdisjoint(request.get("depends_on", ()))
-        after = [self._ids[name] for name in request.get("depends_on", ()) if name in self._ids]
+        is_held = not self._holding.isdisjoint(request.get("needs", ()))
+        after = [self._ids[name] for name in request.get("needs", ()) if name in self._ids]
         after = list(dict.fromkeys([*after, *self._overtaken]))[:DEPENDENCIES_PER_TASK_MAX]
-        if "depends_on" in request:
-            request["depends_on"] = after
         if "needs" in request:
             request["needs"] = after
         if not task.is_join:
@@ -321,8 +339,7 @@ class _Changes:
         self._number(task, old, status)
         if status in WRITTEN or (old and old.state in UNSTARTED and not old.attempts):
             self.counts.unstarted.add(task.item)
-        has_stopped = status in STOPPED
-        if old and (has_stopped or self._is_landing(old)) and _has_new_text(task, old):
+        if old and status in STOPPED and _has_new_text(task, old):
             self._refuse_change(task.item, old.task_id)
         return task_id
 
@@ -374,20 +391,24 @@ class _Changes:
         old = self._stored.latest(stored_id)
         if old is None or old.state == "done":
             return Status.DONE
+        if self._stored.ending(old) is Ending.REJECTED:
+            self._plan.warn(task.item, f"was rejected. To try again: tessera retry {stored_id} -m COMMENT")
+            return Status.REJECTED
         if old.state == "cancelled":
-            return Status.REPLACED if old.cancel_reason in LEFT_PLAN else Status.CANCELLED
+            return Status.REPLACED if self._stored.has_left_plan(old) else Status.CANCELLED
         if old.state == "dead":
             self._plan.warn(task.item, f"failed earlier. To retry it: tessera retry {old.task_id}")
             return Status.FAILED
         if old.queue != self._queue:
             self._plan.warn(task.item, f"is already on the queue {old.queue}, and stays there")
             return Status.QUEUED
+        if self._stored.is_past_first_run(old):  # its order and priority no longer matter
+            return self._refuse_change(task.item, stored_id) if _has_new_text(task, old) else Status.QUEUED
         request = task.request
         source = identity.source_in(old.brief)
         has_new_rules = (
             is_held
             or self._fingerprint(after) != self._fingerprint(old.depends_on)
-            or any(landing not in self._landing(old.depends_on) for landing in self._landing(after))
             or request.get("effect_class", "read") != old.effect_class
             or request.get("recipient") not in (None, recipient_of(old.labels))
             or (source is not None and list(source.alone) != task.item.alone)
@@ -404,7 +425,7 @@ class _Changes:
             return Status.QUEUED
         self.counts.outdated[task.item] = old
         if has_new_rules:
-            self._cancelled[old.task_id] = REPLACED
+            self._cancelled[old.task_id] = Ending.REPLACED
             return Status.REPLACED
         self._edited[old.task_id] = task
         return Status.UPDATED
@@ -417,11 +438,10 @@ class _Changes:
     def _has_started(self, task: TaskView) -> bool:
         """Return True if the task is running or finished, or has child tasks or a checkpoint.
 
-        A task that was claimed and then released untouched does not count. This happens when a worker finds
-        that the task's dependencies are not merged yet. Nor does a checkpoint that a retry has inherited,
-        unless it holds an agent's final result, in which case no agent would read the new text.
+        A task that was claimed and then released untouched does not count. Nor does a checkpoint that a retry
+        has inherited, unless it holds an agent's final result, in which case no agent would read the new text.
         """
-        if task.state not in UNSTARTED or task.children:
+        if task.state not in UNSTARTED or task.children or self._stored.is_past_first_run(task):
             return True
         if not (task.attempts or task.requeued_from):
             return False
@@ -455,21 +475,32 @@ class _Changes:
         return total
 
     def _cancel(self) -> set[str]:
-        """Cancel the tasks that an edit of the plan has replaced or closed. Return those that are done now.
+        """Cancel the tasks that an edit of the plan has replaced or closed. Return those that go ahead.
 
         A join task, which does no work and only bundles dependencies, is cancelled too if it waits for a
         cancelled task. Dependents are cancelled first, because cancelling their dependency would let them
         start.
         """
-        obsolete: dict[str, str] = {}
+        obsolete: dict[str, Ending] = {}
         for task in self._stored.by_id.values():
             is_obsolete_join = task.kind == JOIN_KIND and not obsolete.keys().isdisjoint(task.depends_on)
             if task.task_id in self._cancelled or is_obsolete_join:
-                obsolete[task.task_id] = self._cancelled.get(task.task_id, REPLACED)
+                obsolete[task.task_id] = self._cancelled.get(task.task_id, Ending.REPLACED)
         missed: set[str] = set()
-        for reason, task_ids in groupby(reversed(obsolete), obsolete.__getitem__):
-            missed.update(self._store.cancel_tasks(list(task_ids), reason).passed_over)
-        return {task_id for task_id in missed if self._store.task(task_id).state == "done"}
+        groups = groupby(
+            reversed(obsolete), lambda task_id: (obsolete[task_id], task_id in self._stored.changes)
+        )
+        for (ending, is_change), task_ids in groups:
+            if is_change:
+                missed.update(task_id for task_id in task_ids if not self._stop(task_id, ending))
+            else:
+                missed.update(self._store.cancel_tasks([*task_ids], matching.REASONS[ending]).passed_over)
+        return {task_id for task_id in missed if self._store.task(task_id).state not in ("dead", "cancelled")}
+
+    def _stop(self, task_id: str, ending: Ending) -> bool:
+        """Stop a change, unless its agent has finished since it was read."""
+        is_working = self._store.code_change(task_id).change.phase is Phase.WORKING
+        return is_working and steering.stop(self._store, task_id, ending, matching.REASONS[ending])
 
 
 def _has_new_text(task: PlannedTask, old: TaskView) -> bool:

@@ -72,7 +72,7 @@ def of(plan: Plan, queue: str, kind: str = "task") -> list[PlannedTask]:
         request |= {"queue": queue, "task_id": task_id}
         _validate(item, request)
         if depends_on:
-            request["depends_on"] = depends_on
+            request["needs"] = depends_on
         planned[step] = PlannedTask(item, task_id, request, step.is_join)
     if plan.unordered_steps and not plan.is_sequential:
         plan.remarks.append(Remark(plan.unordered_steps, UNORDERED, is_warning=True))
@@ -108,8 +108,6 @@ def for_plain_workers(
         task.request["brief"] = {**task.item.record, **task.request["brief"]}
         if in_words and not task.item.record:
             task.request["labels"] = {text_tasks.LABEL: text_tasks.TEXT}
-        if "depends_on" in task.request:
-            task.request["needs"] = []  # `storing` fills in the stored ids
         if "recipient" in defaults:
             task.request["recipient"] = defaults["recipient"]
     return planned

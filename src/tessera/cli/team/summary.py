@@ -15,7 +15,8 @@ from typing import Final
 
 import click
 
-from tessera.changes.names import TEAM_LANDINGS
+from tessera.changes.change import Phase
+from tessera.changes.lookups import all_changes
 from tessera.core.errors import NotFound
 from tessera.core.grouping import group_by
 from tessera.core.names import TEAM_QUEUE
@@ -90,11 +91,12 @@ def state(records: Records, store: Tessera) -> Rows:
         "state": f"agents are running, and {owner}" if running else "idle; a lead starts agents as needed"
     }
     with suppress(NotFound):  # no agent has been started yet
-        tasks = store.backlog(TEAM_QUEUE)
-        landings = store.backlog(TEAM_LANDINGS)
+        changes = list(all_changes(store, TEAM_QUEUE, unfinished=True))
+        working = [found.task for found in changes if found.change.phase is not Phase.LANDING]
+        leased = sum(task.state == "leased" for task in working)
         used = spent_on(store, TEAM_QUEUE, f"{store.counts().as_of[:10]}T00:00:00Z")
-        rows["tasks"] = f"{tasks.leased} running, {tasks.ready + tasks.waiting + tasks.parked} waiting"
-        if unlanded := landings.leased + landings.ready + landings.parked:
+        rows["tasks"] = f"{leased} running, {len(working) - leased} waiting"
+        if unlanded := len(changes) - len(working):
             rows["tasks"] += f", {unlanded} not landed yet"
         tokens = f", {used.tokens:,} tokens" if used.tokens else ""
         consent = records.consent()

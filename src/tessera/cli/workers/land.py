@@ -60,8 +60,8 @@ def land(
     This is a lower-level form of `tessera up`, which runs it for you.
 
     Ready branches are merged in a separate worktree. If the --check command passes there, the target branch
-    is fast-forwarded to the result. A branch that conflicts or fails the check returns to the queue as a new
-    task that explains the problem. The agent that takes this task continues from the branch. Nothing is
+    is fast-forwarded to the result. A branch that conflicts or fails the check returns to an agent, with an
+    explanation of the problem. The agent continues from the branch. Nothing is
     pushed without --push. Without a check, each branch waits for your approval; if there are no tests, pass
     --check true.
 

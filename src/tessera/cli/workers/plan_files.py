@@ -20,7 +20,6 @@ import click
 from msgspec import structs
 
 from tessera.api.keys import is_admin
-from tessera.changes.names import LEFT_PLAN
 from tessera.cli.common import options, plan_readings
 from tessera.cli.workers import plan_prompt
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError
@@ -151,7 +150,7 @@ class PlanFile:
         """Store the tasks, report how many are new, and return the plan's part of the run's report."""
         reruns = self._recall(store, target, advice)
         with plan_record.exclusive(target.checkout):
-            counts = storing.store(store, self._plan, self.tasks, self._queue, reruns.history)
+            counts = storing.store(store, self._plan, self.tasks, self._queue, reruns.history, as_job=True)
         kept = frozenset(task.task_id for task in self._removed(counts.unmatched, target))
         ineffective = self._unapplied(self.tasks, counts, target, advice)
         self.version = structs.replace(
@@ -358,7 +357,7 @@ def _stalled_items(plan: Plan, stored: matching.StoredTasks, history: History) -
     for step in graph.steps_of(plan):
         task = latest.get(step.item)
         if not stalled.isdisjoint(step.after) or (
-            not step.is_join and _has_stopped(step.item, task, history)
+            not step.is_join and _has_stopped(step.item, task, stored, history)
         ):
             stalled.add(step)
         if task and not step.is_join and stored.unfinished(task.task_id):
@@ -369,7 +368,7 @@ def _stalled_items(plan: Plan, stored: matching.StoredTasks, history: History) -
     return frozenset(step.item for step in stalled if not step.is_join and step.item not in awaited)
 
 
-def _has_stopped(item: Item, task: TaskView | None, history: History) -> bool:
+def _has_stopped(item: Item, task: TaskView | None, stored: matching.StoredTasks, history: History) -> bool:
     if item in history.statuses:
         return item in history.holding or history.statuses[item] in STOPPED
-    return task is not None and task.state in ("dead", "cancelled") and task.cancel_reason not in LEFT_PLAN
+    return task is not None and task.state in ("dead", "cancelled") and not stored.has_left_plan(task)

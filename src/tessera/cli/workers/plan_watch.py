@@ -196,7 +196,6 @@ class _PlanWatch:
         """Warn if an agent has started a task that the waiting edit would change or cancel."""
         affected = {change.task_id for change in self._shown if change.action != "add"} - self._started
         running = tasks_in(self._store, self._settings.queues[0], "leased") if affected else ()
-        # A task that waits for a landing is claimed too, but gets no checkpoint.
         for task in (leased for leased in running if leased.task_id in affected):
             if self._store.handover(task.task_id).checkpoint is not None:
                 self._started.add(task.task_id)

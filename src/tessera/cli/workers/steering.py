@@ -1,6 +1,6 @@
 """Commands with which a person redoes or takes over a coding agent's task.
 
-A round is one pass of an agent over a task. `options.takes_team_store` passes each command the open `store`.
+`options.takes_team_store` passes each command the open `store`.
 """
 
 from __future__ import annotations
@@ -11,18 +11,17 @@ from pathlib import Path
 import click
 
 from tessera.changes import steering
-from tessera.changes.rounds import Round
+from tessera.changes.lookups import newest_change
 from tessera.cli.common import options
 from tessera.core.errors import Forbidden
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.system.identity import user_name
 from tessera.library import Tessera
 
 
 def start_advice(store: Tessera, task_id: str) -> str:
     """Return a sentence on starting a task's agents, or "" if they start automatically."""
-    from tessera.changes.names import TEAM_QUEUES
-
-    return "" if store.task(task_id).queue in TEAM_QUEUES else " If no agents are running: tessera up"
+    return "" if store.task(task_id).queue == TEAM_QUEUE else " If no agents are running: tessera up"
 
 
 def person() -> str:
@@ -80,18 +79,19 @@ def take_over(store: Tessera, task_id: str, done: bool) -> None:
     from tessera.team.take_over import hand_back, start_take_over
 
     name = person()
-    current = Round.newest(store, task_id)
+    found = newest_change(store, task_id)
     root = root_of(Path.cwd()) or Path.cwd()
     file = root / config.FILE
     repository = Repository(
         root, real_runtime(), config.read(file).landing if file.exists() else None, click.echo
     )
     if done:
-        branch = hand_back(current, repository, name)
+        branch = hand_back(store, found, repository, name)
         click.echo(f"Returned {branch} to the merge queue. If no agents are running: tessera up")
     else:
+        task_id, branch = start_take_over(store, found, repository)
         click.echo(
-            f"The task is yours. To work on it: git switch {start_take_over(current, repository)}\n"
+            f"The task is yours. To work on it: git switch {branch}\n"
             f"When you have committed and switched back: tessera take-over {task_id} --done"
         )
 
@@ -119,10 +119,12 @@ def try_(store: Tessera, task_id: str) -> None:
 
     person()  # raises if an agent runs this command
     try:
-        current = Round.newest(store, task_id)
+        found = newest_change(store, task_id)
     except InvalidState:
         raise InvalidState(f"{task_id} is not a coding agent's task, so it has no change to try") from None
-    prepared = trying.prepare(current, Path.cwd(), real_runtime(), lambda line: click.echo(line, err=True))
+    prepared = trying.prepare(
+        store, found, Path.cwd(), real_runtime(), lambda line: click.echo(line, err=True)
+    )
     click.echo(prepared.path)
     if prepared.failure:
         raise click.ClickException(f"the dependencies may be missing, because {prepared.failure}")

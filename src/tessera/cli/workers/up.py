@@ -83,7 +83,7 @@ def up(
 
     \b
     A line of the plan may end with settings:
-      after=ID           wait until the task ID has finished
+      after=ID           wait until the task ID has landed
       alone=path:src     lock src (tasks that share a lock run one at a time)
       effect=write-repo  the side effects that this task may have
 
@@ -315,7 +315,7 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     from tessera.landing.dependencies import task_status
     from tessera.repository import config
     from tessera.repository.git.checkout import Checkout
-    from tessera.team.supervisor import cleanup, locks, report, services, supervisor
+    from tessera.team.supervisor import cleanup, locks, services, supervisor
     from tessera.worker.command_handler import store_environment
 
     runtime = real_runtime()
@@ -336,7 +336,8 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
         target = checkout.commit_of(team_config.landing.into or "HEAD")
         if checkout.task_branches():
             with options.opened(url, key, makes=False, retries=1) as store:
-                tasks = [task for queue in team_config.queues for task in report.tasks_of(store, queue)]
+                for queue in team_config.queues:
+                    tasks += task_status.of_queue(store, queue, with_replaced=True)
     if not undo:
         for line in cleanup.report_leftovers(checkout, target, tasks):
             click.echo(line)

@@ -26,7 +26,7 @@ from tessera.repository.config import (
 )
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.worker_spec import WorkerSpec
-from tessera.team.supervisor.specs import with_shared_settings
+from tessera.team.supervisor.specs import reviewers_in, with_shared_settings
 
 
 @dataclass(frozen=True)
@@ -131,6 +131,8 @@ def with_settings(
     if path.exists():
         settings = config.read(path) if use_sandbox is False else read_settings(checkout, path, keep=keep)
         spec = with_shared_settings(spec, settings) if file else replace(spec, sandbox=settings.sandbox)
+        if file and spec.agents is None:
+            spec = replace(spec, reviewers=reviewers_in(settings))
     if use_sandbox is not None:
         spec = replace(spec, sandbox=replace(spec.sandbox, enabled=use_sandbox))
     overrides = {name: value for name, value in landing_flags.items() if value not in (None, False)}

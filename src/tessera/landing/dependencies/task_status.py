@@ -1,126 +1,152 @@
-"""Read the state of every coding task in a team's queue, through the API of a local or remote store.
+"""Read the state of every change in a team's queue, through the API of a local or remote store.
 
-What the user sees as one task is a `Chain` of stored tasks: the original, its retries, a *round* for each
-time that the work went back to an agent, and the *landings*, which are the tasks that merge its branch.
-
-This module collects the facts, including those that only the merge queue understands: failed dependencies and
-pull requests. `tessera.changes.state` decides what they mean. To keep polling cheap, it reads a landing's
-checkpoint only if that may wait for a pull request.
+This module collects the facts, including failed dependencies and pull requests, with a fixed number of
+requests for each queue. `tessera.changes.state` decides what they mean.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 
-from tessera.changes import stored
-from tessera.changes.chains import UNFINISHED, Chain, Status
-from tessera.changes.lookups import chains_in
-from tessera.changes.names import LANDING_QUEUE_SUFFIX, original_id
-from tessera.changes.state import Facts, State, state_of, tally
+from tessera.changes.change import LEFT_PLAN, Change, Ending, Phase
+from tessera.changes.lookups import all_changes, checkpoint_of, facts_of
+from tessera.changes.models import StoredChange
+from tessera.changes.names import LANDING_QUEUE_SUFFIX
+from tessera.changes.state import UNFINISHED, Facts, State, Status, state_of, tally
+from tessera.changes.stored import Checkpoint, Landed
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.grouping import group_by
-from tessera.core.limits import PAGE_MAX
-from tessera.core.paging import all_items
+from tessera.core.redaction import redact
 from tessera.landing.dependencies import blocked
 from tessera.landing.lifecycle import pull_request_state
 from tessera.library import Tessera
-from tessera.models import FoundTask
+from tessera.queue.models import TaskView
+from tessera.repository import blockers
 
 
 @dataclass(frozen=True)
 class UserTask:
-    """A task as the user sees it: the original task together with its retries, rounds and landings."""
+    """A change, with what a report needs to know about it."""
 
-    chain: Chain[FoundTask]
+    stored: StoredChange
     facts: Facts
     blockage: blocked.Blockage | None = None  # set if a failed dependency blocks it
     pull_request: pull_request_state.Link | None = None  # only while it is open
+    calls: tuple[StoredChange, ...] = ()  # the earlier calls of a workflow whose work it has, oldest first
 
     @cached_property
     def state(self) -> State:
         """Where the work is, and whether it needs the user."""
-        return state_of(self.chain, self.facts)
+        return state_of(self.change, self.facts)
 
     @property
     def status(self) -> Status:
-        """How its newest round stands."""
+        """The word that reports use."""
         return self.state.status
+
+    @property
+    def change(self) -> Change:
+        """Its stored state."""
+        return self.stored.change
+
+    @property
+    def task(self) -> TaskView:
+        """Its newest task."""
+        return self.stored.task
+
+    @property
+    def origin(self) -> StoredChange:
+        """The change under whose id and title it is reported: itself, or a workflow's first call."""
+        return self.calls[0] if self.calls else self.stored
+
+    @property
+    def change_id(self) -> str:
+        """The id under which it is reported."""
+        return self.origin.change.change_id
+
+    @property
+    def title(self) -> str:
+        """The title under which it is reported."""
+        return self.origin.title
 
     @cached_property
     def task_ids(self) -> list[str]:
-        """The ids of the original task, its requeues and its later rounds."""
-        return [task.task_id for task in self.chain.tasks]
+        """The ids of all its tasks, oldest first."""
+        return [task_id for each in (*self.calls, self.stored) for task_id in each.task_ids]
 
     @property
-    def first(self) -> FoundTask:
-        """The original task."""
-        return self.chain.tasks[0]
-
-    @property
-    def last(self) -> FoundTask:
-        """The task or landing that decides the status."""
-        return self.chain.last
-
-    @property
-    def landed(self) -> stored.Landed | None:
+    def landed(self) -> Landed | None:
         """Where the work has landed, if it has."""
-        return self.chain.landed
+        return self.change.landed
 
     @property
     def reason(self) -> str:
         """Why it failed or was rejected, or the problem that blocks it."""
-        if self.status is Status.BLOCKED and self.facts.problem and not self.blockage:
-            return self.facts.problem.question
-        return "" if self.facts.is_withdrawn else self.chain.reason
-
-    @property
-    def own_id(self) -> str:
-        """The id for commands: the original's, or that of its newest retry if it has stopped itself."""
-        if self.first.state == "done":
-            return self.task_ids[0]
-        retries = [each for each in self.task_ids if original_id(each) == each]
-        return (retries or self.task_ids)[-1]
-
-    def with_pull_request(self, link: pull_request_state.Link) -> UserTask:
-        """Return this task with its pull request, which may be what it waits for."""
-        record = stored.Record("", link.number, link.url)
-        saved = stored.Checkpoint(pull_request=stored.Publication(record, link.waiting_for))
-        return replace(self, facts=replace(self.facts, checkpoint=saved), pull_request=link)
+        if self.status is Status.REJECTED:
+            return self.task.cancel_reason or ""
+        if self.task.state == "dead":
+            return redact(self.task.last_error or "")
+        return self.facts.problem.question if self.facts.problem and not self.blockage else ""
 
 
-def of_queue(store: Tessera, queue: str) -> list[UserTask]:
-    """Return each of the user's tasks in `queue`, oldest first."""
-    landing_queue = queue + LANDING_QUEUE_SUFFIX
-    queues = (queue, landing_queue)
-    chains = chains_in(store, queue)
-    open_questions = (
-        each for name in queues for each in all_items(store.questions, queue=name, open=True, limit=PAGE_MAX)
-    )
+def of_queue(store: Tessera, queue: str, *, with_replaced: bool = False) -> list[UserTask]:
+    """Return each change in `queue`, oldest first. A workflow's call and its landing count as one."""
+    changes = list(all_changes(store, queue))
+    with suppress(Forbidden, NotFound, ScopeDenied):  # no workflow can have asked for a landing
+        changes += all_changes(store, queue + LANDING_QUEUE_SUFFIX)
+    changes = [each for each in changes if with_replaced or each.change.ending not in LEFT_PLAN]
+    by_id = {task_id: each for each in changes for task_id in each.task_ids}
+    tasks = []
+    continued = set[str]()
+    for task in reversed(of_changes(store, sorted(changes, key=lambda each: each.task.created_at))):
+        calls = tuple(by_id[task_id] for task_id in _calls_before(task.change) if task_id in by_id)
+        own_call = by_id.get(task.change.source or "", task.stored)
+        is_kept = task.change.ending is Ending.KEPT
+        if not (is_kept and own_call.change.change_id in continued):
+            tasks.append(replace(task, calls=calls))
+        continued.update(call.change.change_id for call in calls)
+    order = {each.change.change_id: number for number, each in enumerate(changes)}
+    return sorted(tasks, key=lambda task: order[task.change_id])
+
+
+def _calls_before(change: Change) -> Iterable[str]:
+    earlier = change.returned.tasks if change.returned else ()
+    return dict.fromkeys(filter(None, (*earlier, change.source)))
+
+
+def of_changes(store: Tessera, changes: Sequence[StoredChange]) -> list[UserTask]:
+    """Add their questions, failed dependencies and pull requests to `changes`."""
+    queues = sorted({each.task.queue for each in changes if not each.has_ended})
+    open_questions = (each for queue in queues for each in blockers.all_open_questions(store, queue))
     questions = group_by(open_questions, lambda each: each.task_id)
-    links = {task.task_id: state.link for task, state in pull_request_state.waiting(store, landing_queue)}
-    blockages = {task_id: each for each in blocked.read(store, queues) for task_id in each.task_ids}
-    postponed = _awaiting_landings(store, queue, chains)
+    failures = blocked.read(store, queues) if queues else []
+    blockages = {task_id: each for each in failures for task_id in each.task_ids}
 
-    user_tasks = []
-    for chain in chains:
-        last_id = chain.last.task_id
-        facts = Facts(
-            questions=questions.get(last_id, ()),
-            wait_reason=chain.last.wait_reason,
-            awaits_dependency=last_id in postponed,
-            has_failed_dependency=last_id in blockages,
+    tasks = []
+    for found in changes:
+        task = found.task
+        blockage = blockages.get(task.task_id)
+        if found.has_ended:
+            facts = facts_of(store, found)
+        else:
+            # Only the direct dependent of a failed task has a question about it.
+            asked = questions.get(task.task_id) or ([blockage.question] if blockage else [])
+            saved = checkpoint_of(found) if found.change.phase is Phase.LANDING else Checkpoint()
+            facts = Facts(task.state, asked, task.wait_reason, saved)
+        is_closed = task.state in ("done", "cancelled") or facts.is_dismissed
+        tasks.append(
+            UserTask(found, facts, blockage, None if is_closed else pull_request_state.link_of(found))
         )
-        task = UserTask(chain, facts, blockages.get(last_id))
-        link = links.get(last_id)
-        user_tasks.append(task.with_pull_request(link) if link else task)
-    return user_tasks
+    return tasks
 
 
 def tally_tasks(tasks: Iterable[UserTask]) -> str:
     """Return the number of tasks with each status, such as "3 landed, 1 failed"."""
-    return tally(Counter(task.state.shown_status for task in tasks))
+    return tally(Counter(task.status for task in tasks))
 
 
 def is_success(tasks: Iterable[UserTask], listed: Container[str], since: str) -> bool:
@@ -129,17 +155,9 @@ def is_success(tasks: Iterable[UserTask], listed: Container[str], since: str) ->
     An earlier failure counts while it is listed. A rejection counts only in the run in which it happens.
     """
     for task in tasks:
-        is_recent = task.last.updated_at >= since
+        is_recent = task.task.updated_at >= since
         if task.status in UNFINISHED or (is_recent and task.status in (Status.FAILED, Status.REJECTED)):
             return False
-        if task.status is Status.FAILED and task.task_ids[0] in listed:
+        if task.status is Status.FAILED and task.change_id in listed:
             return False
     return True
-
-
-def _awaiting_landings(store: Tessera, queue: str, chains: list[Chain[FoundTask]]) -> set[str]:
-    """Return the ids of the ready tasks that need work which has yet to land."""
-    continued = (chain for chain in chains if not chain.has_ended and chain.last is not chain.tasks[0])
-    pending = {task.task_id for chain in continued for task in chain.tasks}
-    ready = all_items(store.tasks, queue, "ready", limit=PAGE_MAX) if pending else ()
-    return {task.task_id for task in ready if not pending.isdisjoint(task.depends_on)}

@@ -27,7 +27,6 @@ from typing import Any, Final, TextIO
 
 import tessera
 from tessera.agent_programs import marker_in
-from tessera.changes.lookups import chain_of
 from tessera.changes.reviews.verdicts import review_in
 from tessera.changes.usage import Used, used_by
 from tessera.core.errors import InvalidRequest, TesseraError
@@ -170,7 +169,7 @@ class Story(ExitStack):
         """Let a change's agent finish, and follow the change to its end. `decide` asks the user, if any."""
 
         def has_ended() -> bool:
-            return chain_of(self.store, self.task_ids[title]).has_ended
+            return self.store.code_change(self.task_ids[title]).has_ended
 
         (self._place.cues / f"{title}.go").touch()
         while decide and not has_ended():
@@ -192,10 +191,7 @@ class Story(ExitStack):
 
     def cost(self) -> Used:
         """Return what all the agents and reviewers have reported."""
-        chains = (chain_of(self.store, task_id) for task_id in self.task_ids.values())
-        return used_by(
-            self.store, *(task.task_id for chain in chains for task in chain.tasks + chain.landings)
-        )
+        return used_by(self.store, *self.task_ids.values())
 
     def questions(self) -> list[Question]:
         """Return the reviews that wait for the user."""
@@ -261,8 +257,8 @@ class Story(ExitStack):
 
     def _finding(self, title: str) -> str:
         """Return the reviewer's comment on the first version of a change."""
-        first = chain_of(self.store, self.task_ids[title]).landings[0]
-        review = review_in(self.store.handover(first.task_id).checkpoint)
+        found = self.store.code_change(self.task_ids[title])
+        review = review_in(found.rounds[0].landing if found.change.round else found.checkpoint)
         return review.verdict.comment.removeprefix(f"{LABEL} ") if review and review.verdict else ""
 
     def _say(self, label: str, text: str) -> None:

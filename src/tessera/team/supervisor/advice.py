@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import shlex
 import sys
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final
 
 from tessera.core.text.safe_text import shortened
@@ -19,16 +18,13 @@ class Advice:
     """Formats the `tessera` commands that are suggested to the user as next steps.
 
     `store_flags` are the flags with which the user selected the store. They are appended to each command.
-    `own_ids` has the id of the user's task for each round or landing that a command could name.
     """
 
     store_flags: tuple[str, ...] = ()
-    own_ids: Mapping[str, str] = field(default_factory=dict)
 
     def command(self, *args: str) -> str:
         """Return the command line for `tessera` with these arguments."""
-        words = (self.own_ids.get(word, word) for word in args)
-        return shlex.join(("tessera", *words, *self.store_flags))
+        return shlex.join(("tessera", *args, *self.store_flags))
 
 
 def abridged(error: str) -> str:

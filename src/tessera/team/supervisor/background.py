@@ -14,9 +14,9 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from tessera.changes.calls import call_in
-from tessera.changes.names import TEAM_QUEUES
-from tessera.changes.rounds import UNFINISHED
+from tessera.changes.assignments import Delivery
+from tessera.changes.change import Phase
+from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
 from tessera.core.limits import SECOND_US
 from tessera.core.locations import checkout_update
@@ -24,9 +24,7 @@ from tessera.core.names import TEAM_QUEUE
 from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.system.child_process import SupervisedProcess
-from tessera.core.task_addresses import recipient_of
 from tessera.core.timestamps import instant_us
-from tessera.landing.dependencies.blocked import Monitor
 from tessera.library import Tessera
 from tessera.monitoring.triage.models import FoundTask
 from tessera.repository import blockers
@@ -39,7 +37,7 @@ from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.setup import agreed_settings
 from tessera.team.started.records import Records
 from tessera.team.supervisor import locks, validation
-from tessera.team.supervisor.lead_tasks import LeadTasks, only_for_lead_tasks, unblocked
+from tessera.team.supervisor.lead_tasks import UNFINISHED, LeadTasks, only_for_lead_tasks
 from tessera.team.supervisor.processes import Signals, stop_all
 from tessera.team.supervisor.supervisor import Ending, Supervisor
 
@@ -79,7 +77,6 @@ class BackgroundSupervisor(Supervisor):
         agents, self._landers = self._plan_workers()
         self._agents = [replace(spec, poll_seconds=CLAIM_POLL_SECONDS) for spec in agents if spec.addresses]
         self._broken: dict[str, tuple[str, int]] = {}  # by worker: the reason, and when to try again
-        self._monitor = Monitor(store, [TEAM_QUEUE])
         self._busy_at_us: dict[str, int] = {}  # by worker
         self._unfinished_at_us = runtime.elapsed_us()
         self._read_at_us = self._reap_at_us = 0
@@ -144,7 +141,7 @@ class BackgroundSupervisor(Supervisor):
             self._clean_up(lambda worker: worker in exited)
 
     def _maintain(self, now_us: int) -> None:
-        """Do what running workers would: apply timeouts, repair the checkout, and resume unblocked tasks."""
+        """Do what running workers would: apply timeouts, and repair the checkout."""
         if now_us >= self._reap_at_us:
             self._reap_at_us = now_us + REAP_SECONDS * SECOND_US
             with suppress(Forbidden, ScopeDenied):  # a service does this automatically
@@ -152,7 +149,6 @@ class BackgroundSupervisor(Supervisor):
             if self._is_checkout_incomplete():  # its landing may have been cancelled
                 with suppress(Blocked):  # the journal has the reason
                     checkout_recovery.recover(self._repository.checkout, self._runtime)
-        self._monitor.resume_if_due(self._runtime)
 
     def _adjust_workers(self, now_us: int) -> None:
         """Start the workers that have tasks, and stop those that have had none for a while."""
@@ -165,7 +161,7 @@ class BackgroundSupervisor(Supervisor):
         tasks = list(self._lead_tasks.tasks(store, "ready", "leased"))
         if tasks or self._has_unfinished_work():
             self._unfinished_at_us = now_us
-        needed = _read_demand(store, tasks, available, self._repository.checkout, self._runtime.now_us())
+        needed = self._read_demand(tasks, available)
         has_changes = any(needed.busy.intersection(lander.addresses) for lander in self._landers)
         for spec in self._landers if self._is_finishing else [*self._landers, *self._agents]:
             process = next((each for each in self._processes if each.name == spec.name), None)
@@ -180,6 +176,28 @@ class BackgroundSupervisor(Supervisor):
                 self._remove_worker(process)
         is_busy = any(self._was_busy(name, now_us) for name in self._busy_at_us)
         self._lead_tasks.publish(is_resting=not is_busy)
+
+    def _read_demand(self, tasks: Sequence[FoundTask], available: Container[str]) -> _Demand:
+        """Return the demand of the ready and leased `tasks`. Only the `available` recipients can start one."""
+        store = self._store
+        address_of = self._lead_tasks.address_of
+        now_us = self._runtime.now_us()
+        is_paused = bool(tasks) and any(queue.paused for queue in store.queues() if queue.name == TEAM_QUEUE)
+        can_start = () if is_paused else available
+        tasks = [task for task in tasks if task.state == "leased" or address_of(task) in can_start]
+        problems = {problem.task_id: problem for problem in blockers.open_questions(store, TEAM_QUEUE)}
+        runnable = [task for task in tasks if task.task_id not in problems]
+        demand = _Demand({*map(address_of, runnable), *_next_landers(store, runnable, available)}, set())
+        changed_us = _last_git_write_us(self._repository.checkout) if problems else 0
+        for task in tasks:
+            tried_us = instant_us(task.updated_at)
+            problem = problems.get(task.task_id)
+            is_due = problem and now_us - tried_us >= _retry_delay_us(problem.asked_at, now_us)
+            if task.state == "leased" or is_due:
+                demand.briefly.add(address_of(task))
+            if task.state == "ready" and problem and tried_us < changed_us <= now_us:
+                demand.busy.add(address_of(task))
+        return demand
 
     def _add_worker(self, spec: WorkerSpec) -> SupervisedProcess | None:
         """Return a new process for a worker, or None if its agent program is unusable."""
@@ -223,40 +241,18 @@ class BackgroundSupervisor(Supervisor):
 class _Demand(NamedTuple):
     """The recipients whose workers are needed."""
 
-    busy: set[str | None]  # a worker stays for a while afterwards
-    briefly: set[str | None]  # only to retry a blocked task
+    busy: set[str]  # a worker stays for a while afterwards
+    briefly: set[str]  # only to retry a blocked task
 
 
-def _read_demand(
-    store: Tessera, tasks: Sequence[FoundTask], available: Container[str], checkout: Checkout, now_us: int
-) -> _Demand:
-    """Return the demand of the ready and leased `tasks`. Only the `available` recipients can start one."""
-    paused = {queue.name for queue in store.queues() if queue.paused} if tasks else set()
-    tasks = [
-        task
-        for task in tasks
-        if task.state == "leased" or (recipient_of(task.labels) in available and task.queue not in paused)
-    ]
-    runnable = list(unblocked(store, tasks))
-    demand = _Demand({recipient_of(task.labels) for task in runnable}, set())
-    first_tasks = [task for task in runnable if task.queue == TEAM_QUEUE][:CHANGES_READ_MAX]
-    # A change's lander starts while its agent works, so that the finished change need not wait for it.
-    changes = (call_in(store.task(task.task_id).brief).change for task in first_tasks)
-    demand.busy.update(change.lander for change in changes if change and change.lander in available)
-    problems = {
-        problem.task_id: problem for name in TEAM_QUEUES for problem in blockers.open_questions(store, name)
-    }
-    changed_us = _last_git_write_us(checkout) if problems else 0
-    for task in tasks:
-        tried_us = instant_us(task.updated_at)
-        problem = problems.get(task.task_id)
-        if task.state == "leased" or (
-            problem and now_us - tried_us >= _retry_delay_us(problem.asked_at, now_us)
-        ):
-            demand.briefly.add(recipient_of(task.labels))
-        if task.state == "ready" and problem and tried_us < changed_us <= now_us:
-            demand.busy.add(recipient_of(task.labels))
-    return demand
+def _next_landers(store: Tessera, tasks: Sequence[FoundTask], available: Container[str]) -> set[str]:
+    """Return the landers of changes that agents work on. They start now, so that no change waits for one."""
+    task_ids = [task.task_id for task in tasks[:CHANGES_READ_MAX]]
+    changes = store.code_changes(task_ids=task_ids, phase=Phase.WORKING).changes if task_ids else []
+    assignments = (found.change.assignment for found in changes)
+    merges = (each.merge for each in assignments if each.delivery in (Delivery.MERGE, Delivery.FILES))
+    landers = {merge.lander or DEFAULT_LANDER for merge in merges}
+    return {lander for lander in landers if lander in available}
 
 
 def _retry_delay_us(blocked_at: str, now_us: int) -> float:

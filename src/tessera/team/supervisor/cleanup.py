@@ -1,7 +1,7 @@
 """Clean up after processes and tasks that have ended, or after the whole team for `tessera down --undo`.
 
 Branches and worktrees with unmerged changes are kept and reported. Work has *landed* once it is merged into
-the target branch. A `UserTask` is one of the user's tasks, with all of its retries and merges.
+the target branch. A `UserTask` is a change, with its status.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.changes.calls import UNLANDED_DAYS
-from tessera.changes.chains import Status
+from tessera.changes.assignments import UNLANDED_DAYS
 from tessera.changes.git_history.landed import FETCHED_REFS
+from tessera.changes.state import Status
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied, TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.locations.git_layout import TRY_DIRECTORY
@@ -51,7 +51,7 @@ from tessera.wake.processes import started
 _LIST_BRANCHES: Final = "git branch --list 'tessera/*' 'tessera-agents/*'"
 _OBSOLETE: Final = {
     Status.LANDED: "interrupted or failed attempts at tasks that have landed",
-    Status.REPLACED: "earlier tasks of issues that were started over",
+    Status.REPLACED: "earlier tasks that were started over",
 }
 
 
@@ -126,7 +126,7 @@ def delete_merged(repository: Repository, target: str) -> None:
         repository.branches.delete(branch, if_part_of=target)
 
 
-def delete_landed(store: Tessera, repository: Repository, tasks: Iterable[UserTask]) -> None:
+def delete_landed(repository: Repository, tasks: Iterable[UserTask]) -> None:
     """Delete the local branches of those `tasks` that the store reports as merged.
 
     Unlike `delete_merged`, this also finds squashed or rebased branches, which git does not see as merged.
@@ -134,10 +134,8 @@ def delete_landed(store: Tessera, repository: Repository, tasks: Iterable[UserTa
     landed = _by_branch_name(task for task in tasks if task.status is Status.LANDED)
     for branch in repository.checkout.task_branches():
         task = landed.get(_task_part(branch))
-        if task is not None:
-            output = store.results(task.task_ids[-1])[-1].output
-            if isinstance(output, dict) and str(output.get("commit")).isalnum():
-                repository.branches.delete(branch, if_part_of=str(output.get("commit")))
+        if task and task.change.work:
+            repository.branches.delete(branch, if_part_of=task.change.work.commit)
 
 
 def report_leftovers(
@@ -156,7 +154,8 @@ def report_leftovers(
             if len(obsolete) > LINES_MAX:
                 advice = f"To list all of the agents' branches: {_LIST_BRANCHES}"
             yield f"branches of {what}: {len(obsolete):,}. {advice}"
-    if returned := [branch for branch, task in owners.items() if task.status is Status.RETURNED]:
+    returned = [branch for branch, task in owners.items() if _is_kept_for_workflow(task)]
+    if returned:
         yield f"branches kept until {UNLANDED_DAYS} days after their workflows end: {len(returned):,}"
     if with_pull_requests:
         urls = list(dict.fromkeys(task.pull_request.url for task in owners.values() if task.pull_request))
@@ -164,11 +163,15 @@ def report_leftovers(
         if len(urls) > LINES_MAX:
             yield f"other pull requests that are not merged: {len(urls) - LINES_MAX:,}"
     for branch, task in owners.items():
-        if task.status in (*_OBSOLETE, Status.RETURNED) or task.pull_request:
+        if task.status in _OBSOLETE or branch in returned or task.pull_request:
             del unmerged[branch]
     failed = {name for name, task in by_name.items() if task.status in (Status.FAILED, Status.REJECTED)}
     yield from _unmerged_branches(checkout, target, unmerged, failed)
     yield from _kept_worktrees(checkout)
+
+
+def _is_kept_for_workflow(task: UserTask) -> bool:
+    return task.status is Status.KEPT and task.origin.change.assignment.keeps_branch
 
 
 def _unmerged_branches(

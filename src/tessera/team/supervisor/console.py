@@ -17,7 +17,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from tessera.changes.names import original_id
 from tessera.core import redaction
 from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import try_lock
@@ -85,14 +84,14 @@ class Console:
 
 
 class WorkerWarnings(logging.Handler):
-    """Passes the worker library's warnings to `say`, with the ids of the user's own tasks."""
+    """Passes the worker library's warnings to `say`."""
 
     def __init__(self, say: Callable[[str], object]) -> None:
         super().__init__(logging.WARNING)
         self._say = say
 
     def emit(self, record: logging.LogRecord) -> None:
-        self._say(original_id(self.format(record)))  # a warning about a task starts with its id
+        self._say(self.format(record))
 
 
 def _append(log: Path, entry: str) -> None:

@@ -3,27 +3,29 @@
 Everything is read from the store, so machines that share the queues come to the same conclusion.
 
 `Drain` decides when `tessera up --drain` exits, and `PeopleWatch` when it prints an interim report. Each
-queue has a merge queue, whose tasks are called *landings*.
+queue has a second one, for the checks and landings that workflows ask for.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from functools import cache, partial
 from pathlib import Path
 from typing import Final
 
+from tessera.changes.change import Phase
+from tessera.changes.lookups import all_changes, checkpoint_of
+from tessera.changes.models import StoredChange
 from tessera.changes.names import POLLING_QUEUE_SUFFIX
 from tessera.changes.problems import kind_of
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.landing.dependencies.blocked import Monitor
-from tessera.landing.lifecycle import other_clones, pull_request_state, resolution, team_tasks
+from tessera.landing.lifecycle import other_clones, pull_request_state, team_tasks
 from tessera.landing.lifecycle.team_tasks import find_all, tasks_in
 from tessera.library import Tessera
-from tessera.queue.models import Question, TaskView
+from tessera.queue.models import Question
 from tessera.repository import blockers
 from tessera.team.agents import agent_limits
 
@@ -36,7 +38,7 @@ _STOPS_AGENT: Final = ("budget", "permission", "session")  # purposes of a runni
 
 
 class Drain:
-    """Checks whether a team's task queues and their merge queues still have work to do."""
+    """Checks whether a team's queues still have work to do."""
 
     def __init__(
         self, store: Tessera, queues: Sequence[str], runtime: Runtime, others: Sequence[str] = ()
@@ -45,8 +47,7 @@ class Drain:
         self._others = others
         self._store = store
         self._runtime = runtime
-        self._landings = [team_tasks.queue_for(queue) for queue in queues]
-        self._queues = [*queues, *self._landings]
+        self._queues = [*queues, *map(team_tasks.queue_for, queues)]
         self._monitor = Monitor(store, self._queues)
         self.started_at = store.counts().as_of  # by the store's clock
         self._poll_at_us = 0
@@ -54,9 +55,9 @@ class Drain:
         self._still_blocked: set[str] = set()  # tasks that were seen between two retries since then
 
     def is_empty(self) -> bool:
-        """Return True if no task is ready, running or waiting, including merge tasks.
+        """Return True if no task is ready, running or waiting.
 
-        Tasks that wait for a recipient do not count, because the team never gets them.
+        Tasks that wait for another recipient do not count, because the team never gets them.
         """
         before = self._store.counts().queues
         counts = {name: before[name] for name in (*self._queues, *self._others)}
@@ -65,26 +66,35 @@ class Drain:
         remaining = [name for name, count in counts.items() if count.ready or count.waiting]
         if not remaining:
             return True
-        if not all(map(self._is_all_addressed, remaining)):
+        if any(self._own_landings()) or not all(map(self._is_all_addressed, remaining)):
             return False
-        return counts.items() <= self._store.counts().queues.items()  # no work has moved meanwhile
+        has_moved = not counts.items() <= self._store.counts().queues.items()
+        return not (has_moved or any(self._own_landings()))  # an agent may just have finished
 
     def _is_all_addressed(self, queue: str) -> bool:
         return bool(self._store.backlog(queue, by_recipient=True).only_addressed)
 
+    def _own_landings(self) -> Iterator[StoredChange]:
+        """Yield the unfinished changes that are with this team's own merge worker."""
+        landings = (found for queue in self._queues for found in _landings(self._store, queue))
+        return (found for found in landings if not found.change.assignment.merge.lander)
+
     def is_landing(self) -> bool:
         """Return True if a branch is being merged, or is ready to merge without a person's help."""
-        for queue in self._landings:
-            blocked = {question.task_id for question in blockers.open_questions(self._store, queue)}
-            now = self._store.counts().as_of
-            waiting = pull_request_state.waiting(self._store, queue)
-            blocked |= {task.task_id for task, _ in waiting if (task.not_before or now) > now}
-            ready = {task.task_id for task in find_all(self._store, queue, state="ready")}
-            # The counts are one snapshot, so they include a task that was leased during the listing.
-            counts = self._store.counts().queues[queue]
-            if ready - blocked or counts.leased or counts.ready > len(ready):
+        blocked = self._blocked_ids()
+        now = self._store.counts().as_of
+        for found in self._own_landings():
+            task = found.task
+            awaits_forge = checkpoint_of(found).pull_request_waits_for and (task.not_before or now) > now
+            is_ready = task.state == "ready" and not awaits_forge and task.task_id not in blocked
+            if is_ready or task.state == "leased":
                 return True
         return False
+
+    def _blocked_ids(self) -> set[str]:
+        return {
+            each.task_id for queue in self._queues for each in blockers.open_questions(self._store, queue)
+        }
 
     @property
     def is_giving_up(self) -> bool:
@@ -131,31 +141,22 @@ class Drain:
         "Blocked" means held up by a problem such as a failing setup command. A task that needs acceptance
         makes no progress either, but one that waits for the answer to an ordinary question does.
         """
-        blocked = {
-            question.task_id
-            for queue in self._queues
-            for question in blockers.open_questions(self._store, queue)
-        }
+        blocked = self._blocked_ids()
         unaccepted = {
             question.task_id
-            for queue in self._landings
+            for queue in self._queues
             for question in blockers.all_open_questions(self._store, queue)
             if question.purpose == "acceptance"
         }
-        held = blocked | unaccepted
-        if not held:
+        if not (blocked or unaccepted):
             return None
-        resolve = cache(partial(resolution.resolve, self._store))
         runnable = set()
         for queue in self._queues:
             for state in ("leased", "ready"):
-                for task in tasks_in(self._store, queue, state):
-                    needs = _needs(task) if state == "ready" else task.depends_on
-                    awaited = (each.deciding for each in map(resolve, needs) if each)
-                    if task.task_id in blocked:
-                        runnable.add(task.task_id)
-                    elif task.task_id in held or not any(each and each.task_id in held for each in awaited):
+                for task in find_all(self._store, queue, state=state):
+                    if task.task_id not in blocked:
                         return None
+                    runnable.add(task.task_id)
         return runnable if (runnable or unaccepted) and not self._awaits_answer(unaccepted) else None
 
     def _awaits_answer(self, unaccepted: set[str]) -> bool:
@@ -291,33 +292,22 @@ class PeopleWatch:
         stopped = {queue for question in others for queue in self._stopped_by(question)}
         stopped.update(() if has_free_agent else self._queues)
 
-        @cache
-        def is_pending(task_id: str) -> bool:
-            dependency = resolution.resolve(store, task_id)
-            return dependency is not None and dependency.state in (
-                resolution.State.LANDING,
-                resolution.State.UNFINISHED,
-            )
-
-        for queue in (name for name in self._watched if name not in stopped):
-            for task in team_tasks.tasks_in(store, queue, "ready"):
-                if task.task_id in held or self._awaits_person_on_forge(task):
-                    waits.add(task.task_id)
-                elif task.kind == team_tasks.KIND or not any(map(is_pending, _needs(task))):
+        for queue in self._watched:
+            landings = {found.task.task_id: found for found in _landings(store, queue)}
+            for task in find_all(store, queue, state="ready"):
+                landing = landings.get(task.task_id)
+                if queue in stopped and landing is None:
+                    continue
+                if task.task_id not in held and not (landing and _awaits_person_on_forge(landing)):
                     return set()
+                waits.add(task.task_id)
         return waits
 
-    def _awaits_person_on_forge(self, task: TaskView) -> bool:
-        if task.kind != team_tasks.KIND or not task.not_before:
-            return False
-        state = pull_request_state.read(self._store.handover(task.task_id).checkpoint)
-        return state is not None and state.waiting_for in pull_request_state.FROM_PEOPLE
+
+def _landings(store: Tessera, queue: str) -> Iterator[StoredChange]:
+    return all_changes(store, queue, phase=Phase.LANDING, unfinished=True)
 
 
-def _needs(task: TaskView) -> Sequence[str]:
-    """Return the tasks that must land before a ready task starts.
-
-    With pull requests, a parent is postponed until its subtasks have landed.
-    """
-    is_postponed = task.not_before and not task.failures
-    return (*task.depends_on, *(task.children if is_postponed else ()))
+def _awaits_person_on_forge(found: StoredChange) -> bool:
+    awaited = checkpoint_of(found).pull_request_waits_for
+    return bool(found.task.not_before) and awaited in pull_request_state.FROM_PEOPLE

@@ -1,6 +1,6 @@
 """Remember the latest run of `tessera up`, so that `tessera status` can report it, even after a crash.
 
-A `Run` selects the tasks of the report. A *landing* is the task that merged a branch into the target.
+A `Run` selects the tasks of the report.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _RECORD: Final = "last_run.json"  # in the state directory
 class Record(msgspec.Struct, frozen=True):
     """A run and its target branch.
 
-    `missing` identifies the landings that a report has listed as not in the target. Later runs omit them.
+    `missing` identifies the tasks that a report has listed as not in the target. Later runs omit them.
     """
 
     run: Run

@@ -27,7 +27,7 @@ import msgspec
 
 import tessera
 from tessera.api.untrusted import quote
-from tessera.changes.calls import Call, Change
+from tessera.changes.assignments import Assignment, Merge
 from tessera.changes.git_history import reflog
 from tessera.changes.git_history.reader import Reader
 from tessera.core import key_files, redaction
@@ -130,18 +130,18 @@ def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
     ignored = _ignored_files_in(checkout, directory, request.text, workspace)
     if request.worktree == "read":
         return Started(call=_snapshot(records, consent, settings, ignored, runtime), notice=notice)
-    change = _describe_change(checkout, directory, settings.landing, request.text, request.place, ignored)
-    if change.is_uncommitted and (snapshot := _snapshot(records, consent, settings, (), runtime).snapshot):
+    merge = _describe_change(checkout, directory, settings.landing, request.text, request.place, ignored)
+    if merge.is_uncommitted and (snapshot := _snapshot(records, consent, settings, (), runtime).snapshot):
         omitted = tuple(each for each in snapshot.omitted if not each.startswith(f"{FILE} "))
-        change = msgspec.structs.replace(change, missing=omitted)
+        merge = msgspec.structs.replace(merge, missing=omitted)
     owner = checkout if checkout.root == root else Checkout(root)
-    baseline = describe_baseline(records, owner, settings, change.base or change.target)
-    return Started(call=Call(change=change), notice=notice, baseline=baseline)
+    baseline = describe_baseline(records, owner, settings, merge.base or merge.target)
+    return Started(call=Assignment(merge=merge), notice=notice, baseline=baseline)
 
 
 def _snapshot(
     records: Records, consent: Consent, settings: TeamConfig, ignored: Sequence[str], runtime: Runtime
-) -> Call:
+) -> Assignment:
     repository = Repository(Path(consent.root), runtime, settings.landing, forge=settings.forge)
     secrets = known_secrets.of_worker(specs.lander_spec(settings, records.repository.root), runtime)
     return uncommitted.take_snapshot(
@@ -259,7 +259,7 @@ def _error_text(error: Exception) -> str:
 
 def _describe_change(
     checkout: Checkout, directory: Path, landing: Landing, text: str, place: Place, ignored: Sequence[str]
-) -> Change:
+) -> Merge:
     """Return the options of the change `text` for a lead in `directory` of `checkout`.
 
     Create its branch, if it needs one. Raise `InvalidRequest` if it cannot land in `place`, or would lack
@@ -274,7 +274,7 @@ def _describe_change(
         _require_named_edits(_edited(checkout, "all") if has_directory else edited, checkout, directory, text)
     target, base = _target_branch(checkout, current, landing, text, place)
     lacks_edits = not place.uncommitted and (base or target == current)
-    return Change(
+    return Merge(
         target,
         subdirectory=uncommitted.printable(os.path.relpath(directory, checkout.root)),
         missing=uncommitted.abridged(edited) if lacks_edits else (),

@@ -3,28 +3,27 @@
 All leads share one queue, and each task has the address of the agents that may take it. A task that is never
 claimed cannot ask a question, so the supervisor writes the reason into its report, which the leads read.
 
-A *lead* is the agent in the user's terminal. A *lander* is the merge worker, and its tasks are *landings*. An
-*obstacle* is a reason why no agent of an address can start, such as a spent budget.
+A *lead* is the agent in the user's terminal. A *lander* is the merge worker. An *obstacle* is a reason
+why no agent of an address can start, such as a spent budget.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from tessera.changes.names import LIMITS_QUEUE, TEAM_LANDINGS, TEAM_QUEUES
-from tessera.changes.rounds import UNFINISHED
+from tessera.changes.names import LIMITS_QUEUE
+from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.errors import Forbidden, NotFound, TesseraError
 from tessera.core.grouping import group_by
 from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import Runtime
-from tessera.core.task_addresses import recipient_of, team_of
 from tessera.core.timestamps import rfc3339
-from tessera.landing.lifecycle import other_clones, resolution
+from tessera.landing.lifecycle import other_clones
 from tessera.landing.lifecycle.team_tasks import find_all
 from tessera.landing.review import unchecked
 from tessera.library import Tessera
@@ -39,11 +38,14 @@ from tessera.team.agents.agent_limits import LimitApprovals, account_pauses
 from tessera.team.agents.daily_budget import Allowance, Ledger, is_subscription
 from tessera.team.agents.launching.choices import choices_of
 from tessera.team.setup import agreed_settings
+from tessera.team.started import stalls
 from tessera.team.started.records import ANY, Consent, Records, SupervisorReport
 from tessera.team.supervisor import specs
 from tessera.team.verification import gate
 from tessera.team.verification.baseline import digest_of
 from tessera.wake.presence import this_process
+
+UNFINISHED: Final = ("ready", "leased", "waiting")
 
 
 class LeadTasks:
@@ -55,6 +57,7 @@ class LeadTasks:
         self._runtime = runtime
         self._report = SupervisorReport(this_process(), is_on_demand)
         self._routes: list[_Route] = []
+        self._landers: tuple[str, ...] = ()  # their addresses
         self._settings_digest = ""
 
     def assign_to(
@@ -63,7 +66,7 @@ class LeadTasks:
         """Return the settings of the agent `workers`, changed so that they also take the leads' tasks."""
         self._settings_digest = digest_of(settings)
         if not unchecked.is_missing(settings.landing):
-            unchecked.release(store, TEAM_LANDINGS)
+            unchecked.release(store, TEAM_QUEUE)
         budgets = agreed_settings.with_budget(settings).budgets
         root = Path(self._consent.root)
         ledger = Ledger(root, self._runtime)
@@ -93,21 +96,23 @@ class LeadTasks:
         root = Path(consent.root)
         lead_settings = only_for_lead_tasks(agreed_settings.with_budget(settings))
         reviewers: dict[str, Agents] = {}
-        for name, block in lead_settings.named_blocks.items():
-            for reviewer in (name, block.executable, ANY) if block.is_startable else ():
-                reviewers.setdefault(consent.lander(reviewer), replace(block, fallback=()))
+        for name, block in specs.reviewers_in(lead_settings).items():
+            for reviewer in (name, block.executable, ANY):
+                reviewers.setdefault(consent.lander(reviewer), block)
         spec = replace(
             specs.lander_spec(lead_settings, root),
             name=other_clones.worker_name("team-landing", root),
             forge=settings.forge and replace(settings.forge, pull_requests=None, issues=None),
             provenance=Provenance(publish=False),
-            addresses=(consent.lander(), *reviewers),
+            addresses=(consent.lander(), DEFAULT_LANDER, *reviewers),
             reviewers=reviewers,
         )
         needed = {to: [reviewers.get(to, settings.review.agent)] for to in spec.addresses}
         programs = [block for block in reviewers.values() if block.program]
         if not settings.review.agent:  # this address stands for the default review
             needed[consent.lander(ANY)] = [*programs] if programs and settings.review.by_default else [None]
+            needed[DEFAULT_LANDER] = needed[consent.lander(ANY)]
+        self._landers = spec.addresses
         self._routes += (self._route(to, spec, block) for to, blocks in needed.items() for block in blocks)
         return spec
 
@@ -138,7 +143,7 @@ class LeadTasks:
         root = Path(self._consent.root)
         with suppress(TesseraError):  # this key may not read questions
             for asked in list(gate.outdated(store, self._records, self._settings_digest, root)):
-                if team_of(recipient_of(store.task(asked.task_id).labels) or "") == self._consent.team:
+                if stalls.is_teams(store.task(asked.task_id).labels, self._consent.team):
                     blockers.withdraw(store, asked)
 
     def publish(self, **fields: Any) -> None:
@@ -148,11 +153,23 @@ class LeadTasks:
             with suppress(OSError):  # a full disk must not stop the agents
                 self._records.save(self._report)
 
-    def has_work(self, store: Tessera, queues: Sequence[str] = TEAM_QUEUES) -> bool:
+    def has_work(self, store: Tessera) -> bool:
         """Return True if a task of this repository is running, or can start without a person or a pause."""
+        return any(self._runnable(store))
+
+    def is_landing(self, store: Tessera) -> bool:
+        """Return True if such a task is with the merge worker."""
+        return any(self.address_of(task) in self._landers for task in self._runnable(store))
+
+    def _runnable(self, store: Tessera) -> Iterator[FoundTask]:
         served = {address for address, obstacle in (self._report.obstacles or {}).items() if not obstacle}
-        tasks = unblocked(store, self.tasks(store, "ready", "leased", queues=queues))
-        return any(task.state == "leased" or recipient_of(task.labels) in served for task in tasks)
+        blocked = {asked.task_id for asked in blockers.open_questions(store, TEAM_QUEUE)}
+        tasks = (task for task in self.tasks(store, "ready", "leased") if task.task_id not in blocked)
+        return (task for task in tasks if task.state == "leased" or self.address_of(task) in served)
+
+    def address_of(self, task: FoundTask) -> str:
+        """Return the address of the workers that a task needs now: its agents, or else its lander."""
+        return stalls.address_of(task.labels, self._consent)
 
     def release_snapshots(self, store: Tessera, repository: Repository) -> None:
         """Let git collect the snapshots, unless a task is unfinished. Retries work for two more weeks."""
@@ -160,25 +177,10 @@ class LeadTasks:
         if (refs := git.refs(SNAPSHOT_REFS)) and not any(self.tasks(store, *UNFINISHED)):
             git.run("update-ref", "--stdin", stdin="".join(f"delete {ref}\n" for ref in refs).encode())
 
-    def tasks(self, store: Tessera, *states: str, queues: Sequence[str] = TEAM_QUEUES) -> Iterator[FoundTask]:
-        """Return this repository's tasks and landings in these states. Others may share the queues."""
-        tasks = (task for queue in queues for state in states for task in find_all(store, queue, state=state))
-        return (task for task in tasks if team_of(recipient_of(task.labels) or "") == self._consent.team)
-
-
-def unblocked(store: Tessera, tasks: Iterable[FoundTask]) -> Iterator[FoundTask]:
-    """Yield the tasks that wait neither for a person to fix a problem, nor for an earlier change to land."""
-    blocked = {asked.task_id for queue in TEAM_QUEUES for asked in blockers.open_questions(store, queue)}
-    for task in tasks:
-        was_postponed = task.queue == TEAM_QUEUE and task.attempts > 0
-        earlier = store.task(task.task_id).depends_on if was_postponed else ()
-        states = {
-            dependency.state for task_id in earlier if (dependency := resolution.resolve(store, task_id))
-        }
-        if task.task_id not in blocked and states.isdisjoint(
-            (resolution.State.LANDING, resolution.State.UNFINISHED)
-        ):
-            yield task
+    def tasks(self, store: Tessera, *states: str) -> Iterator[FoundTask]:
+        """Return this repository's tasks in these states. Others may share the queue."""
+        tasks = (task for state in states for task in find_all(store, TEAM_QUEUE, state=state))
+        return (task for task in tasks if stalls.is_teams(task.labels, self._consent.team))
 
 
 def only_for_lead_tasks(settings: TeamConfig) -> TeamConfig:

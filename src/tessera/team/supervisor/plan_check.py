@@ -1,27 +1,23 @@
 """Find the items of a plan whose tasks have ended, but whose work is not in the target branch.
 
-A *plan* is a checklist of tasks. A task's `Chain` has its *rounds* (a task for each pass of an agent) and its
-*landings* (the tasks that merge the work). Retention may have removed any of them.
+A *plan* is a checklist of tasks. Retention may have removed an item's task, and left only how it ended.
 """
 
 from __future__ import annotations
 
-from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import partial
 
-from tessera.changes import chains
-from tessera.changes.chains import UNFINISHED, Status
+from tessera.changes.change import Ending, Phase
 from tessera.changes.git_history.landed import TaskIds
-from tessera.changes.lookups import LookupsWithRemoved, Removed
+from tessera.changes.models import StoredChange
+from tessera.changes.state import Status
 from tessera.changes.stored import Landed
+from tessera.core.documents import lenient
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
-from tessera.landing.dependencies import task_status
-from tessera.landing.dependencies.task_status import UserTask
-from tessera.landing.lifecycle.work import stored_output
 from tessera.library import Tessera
 from tessera.plans import matching
 from tessera.plans.model import DONE, Item, Plan
+from tessera.queue.state import removed_tasks
 from tessera.team.supervisor.target_check import Target
 
 
@@ -30,7 +26,6 @@ class Earlier:
     """How the earlier task of a plan's item has ended.
 
     Attributes:
-        retry: The `tessera` arguments that continue the stored task. Empty if it needs a new task.
         holds: True if the item's dependents must wait, although the store has no task for them to wait for.
         is_lost: True if its work has landed, and is certainly gone.
         numbers: The ways to write the item's number in the preview.
@@ -42,45 +37,36 @@ class Earlier:
     detail: str = ""
     landed: Landed | None = None
     is_stored: bool = False
-    retry: tuple[str, ...] = ()
     holds: bool = False
     is_lost: bool = False
     numbers: tuple[str, ...] = ()
 
 
-def landing_ids(store: Tessera, queue: str, target: Target) -> set[str]:
-    """Return the ids of the tasks whose first round has ended, and whose work has yet to reach `target`."""
-    with suppress(Forbidden, NotFound, ScopeDenied):  # the landing queue is missing or unreadable
-        tasks = [task for task in task_status.of_queue(store, queue) if task.status in UNFINISHED]
-        continued = [tuple(task.task_ids) for task in tasks if task.last is not task.first]
-        verdicts = target.check(dict.fromkeys(continued))  # a landing ticks its item before its task ends
-        return {task_id for ids, verdict in verdicts.items() if not verdict.commit for task_id in ids}
-    return set()
+def merged_ids(stored: matching.StoredTasks, target: Target) -> set[str]:
+    """Return the ids of the unfinished tasks whose work is already in `target`, with their items' ticks."""
+    changes = (each for each in stored.changes.values() if not each.has_ended)
+    verdicts = target.check(
+        {tuple(each.task_ids): None for each in changes if each.change.phase is Phase.LANDING}
+    )
+    return {task_id for ids, verdict in verdicts.items() if verdict.commit for task_id in ids}
 
 
-def undone_items(store: Tessera, plan: Plan, queue: str, target: Target | None) -> dict[Item, Earlier]:
-    """Return the items that are not done, although their first task is done or has been removed.
+def undone_items(
+    store: Tessera, stored: matching.StoredTasks, plan: Plan, target: Target | None
+) -> dict[Item, Earlier]:
+    """Return the items that are not done, although their task is done or has been removed.
 
     An item that is marked as done is returned only if its work has left the `target`.
     """
-    stored = matching.StoredTasks(store, queue)
     matched = matching.match(replace(plan, remarks=[]), stored, with_done=True)[0]
-    current: dict[str, UserTask] = {}
-    with suppress(Forbidden, NotFound, ScopeDenied):  # the landing queue is missing or unreadable
-        current = {task.task_ids[0]: task for task in task_status.of_queue(store, queue)} if matched else {}
     endings: dict[Item, Earlier] = {}
     for item in (item for item in plan.items if item in matched and item.skipped in (None, DONE)):
         task_id = matched[item]
-        task = current.get(task_id)
         latest = stored.latest(task_id)
-        if task and task.landed:
-            ids = tuple(task.task_ids)
-            last_id = task.last.task_id
-            endings[item] = Earlier(ids, last_id, Status.LANDED, landed=task.landed, is_stored=True)
-        elif latest is None or (task and latest.state == "done"):
-            endings[item] = _follow(store, task_id)
-        if latest and item in endings:
-            endings[item] = replace(endings[item], numbers=matching.number_names(latest))
+        if latest is None:
+            endings[item] = _removed(store, task_id)
+        elif earlier := _landed(stored, latest.task_id):
+            endings[item] = replace(earlier, numbers=matching.number_names(latest))
     if target is not None:
         endings |= _missing(endings, target)
     return {
@@ -90,30 +76,50 @@ def undone_items(store: Tessera, plan: Plan, queue: str, target: Target | None) 
     }
 
 
-def _follow(store: Tessera, task_id: str) -> Earlier:
-    """Read the ending of a task of which retention may have removed any part."""
-    records = LookupsWithRemoved(
-        lambda name, follow: store.task(name, follow=follow), partial(stored_output, store)
-    )
-    chain = chains.follow(records, task_id)
-    if chain is None:  # the task cannot be read, so only git has the outcome
+def _landed(stored: matching.StoredTasks, task_id: str) -> Earlier | None:
+    """Return the newest landing of a task and its follow-ups, or None while one of them is unfinished."""
+    changes: list[StoredChange] = []
+    found = stored.changes.get(task_id)
+    while found:
+        changes.append(found)
+        found = stored.changes.get(found.change.followed_by or "")
+    landings = [each for each in changes if each.change.ending is Ending.LANDED]
+    if not (landings and changes[-1].has_ended):
+        return None
+    ids = tuple(task_id for each in changes for task_id in each.task_ids)
+    last = landings[-1]
+    return Earlier(ids, last.task.task_id, Status.LANDED, landed=last.change.landed, is_stored=True)
+
+
+def _removed(store: Tessera, task_id: str) -> Earlier:
+    """Read what retention has left of a task's ending."""
+    ending = _ending_of(store, task_id)
+    if ending is None or ending.state is None:  # only git has the outcome
         return Earlier((task_id,), task_id, Status.LANDED)
-    last = chain.last
-    is_stored = not any(isinstance(task, Removed) for task in (chain.tasks[0], last))
-    ids = tuple(task.task_id for task in chain.tasks)
-    ending = Earlier(ids, last.task_id, chain.status, landed=chain.landed, is_stored=is_stored)
-    if chain.status not in chains.STOPPED:
-        return ending
-    what = {"dead": "failed", "cancelled": "was cancelled", "done": "was rejected"}[last.state]
-    if is_stored and last.state == "done":
-        return replace(ending, detail=what, retry=("retry", task_id, "-m", "COMMENT"))
-    if is_stored:
-        retry_id = task_id if chain.tasks[0].state == "done" else last.task_id
-        return replace(ending, detail="did not land", retry=("retry", retry_id))
-    if isinstance(last, Removed) and not last.is_final:
+    earlier = Earlier(tuple(dict.fromkeys((task_id, ending.task_id))), ending.task_id, Status.LANDED)
+    outcome = ending.outcome or {}
+    if ending.state == "done":
+        landed = lenient.convert({"branch": ""} | outcome, Landed)
+        has_no_commit = landed is None and bool(outcome)
+        return replace(earlier, status=Status.UNCHANGED) if has_no_commit else replace(earlier, landed=landed)
+    if ending.state == "dead":
+        status, what = Status.FAILED, "failed"
+    elif outcome.get("ending") == Ending.REJECTED:
+        status, what = Status.REJECTED, "was rejected"
+    else:
+        status, what = Status.CANCELLED, "was cancelled"
+    if ending.outcome is None and ending.task_id == task_id:
         detail = f"{what} once, and retention has left no record of whether it was retried"
-        return replace(ending, status=Status.UNKNOWN, detail=detail, holds=True)
-    return replace(ending, detail=f"{what} before retention removed its task", holds=True)
+        return replace(earlier, status=Status.UNKNOWN, detail=detail, holds=True)
+    return replace(earlier, status=status, detail=f"{what} before retention removed its task", holds=True)
+
+
+def _ending_of(store: Tessera, task_id: str) -> removed_tasks.Ending | None:
+    try:
+        store.task(task_id, follow=True)
+    except (Forbidden, NotFound, ScopeDenied) as error:
+        return lenient.convert(error.extra.get(removed_tasks.ENDING_FIELD), removed_tasks.Ending)
+    return None
 
 
 def _missing(endings: dict[Item, Earlier], target: Target) -> dict[Item, Earlier]:

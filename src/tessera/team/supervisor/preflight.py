@@ -8,6 +8,7 @@ The *check* is the project's test command. Work *lands* when it is merged into t
 
 from __future__ import annotations
 
+import os
 import shlex
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
@@ -34,6 +35,7 @@ from tessera.repository.processes import known_secrets
 from tessera.repository.runners.outcomes import Status
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
+from tessera.team.agents import review_setup
 from tessera.team.started.records import AGREEMENT, Verification
 from tessera.team.supervisor.processes import Signals
 from tessera.team.verification.verifier import Verifier, obstacle_in
@@ -152,6 +154,7 @@ class Preflight:
             f"{repository.target} on {repository.remote.label}" if repository.remote else repository.target
         )
         self._say(f"branches land in {where}, after: {landing.tests or 'no check'}")
+        self._describe_default_review()
         area = repository.clone.areas[0]
         if visible_part(area) != area:
             self._say(
@@ -176,6 +179,15 @@ class Preflight:
             )
         else:
             self._say(Detail("commits are signed"))
+
+    def _describe_default_review(self) -> None:
+        review = self._spec.review
+        blocks = [block for block in self._spec.reviewers.values() if block.program]
+        if blocks and review.by_default and not review.agent:
+            self._say(
+                f"review: {review_setup.describe_default_review(blocks, os.environ)}."
+                f" To turn it off, set by_default = false under [review] in {FILE}"
+            )
 
     def _check(self, commit: str, signals: Signals) -> None:
         """Verify `commit`, unless its files have a result with which agents may start."""
@@ -302,7 +314,7 @@ def require_same_target(store: Tessera, repository: Repository, queues: Sequence
 
 
 def _unfinished(store: Tessera, queue: str, run: _Run) -> str | None:
-    """Return the id of a task or landing that `run` left unfinished, or that was retried since."""
+    """Return the id of a task that `run` left unfinished, or that was retried since."""
     for name in (queue, team_tasks.queue_for(queue)):
         for state in ("leased", "ready", "waiting"):
             for task in tasks_in(store, name, state):

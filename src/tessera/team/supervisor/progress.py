@@ -12,13 +12,14 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
-from tessera.changes.names import JOIN_KIND, Cause
+from tessera.changes.change import Cause, Change
+from tessera.changes.events import Submitted
 from tessera.changes.problems import Kind, kind_of
 from tessera.core.errors import TesseraError
 from tessera.core.text.safe_text import shortened
-from tessera.landing.lifecycle import team_tasks
+from tessera.landing.lifecycle.held_change import change_of
 from tessera.landing.lifecycle.team_tasks import TITLE_CHARS, read_title, with_id
-from tessera.landing.lifecycle.work import split_brief, title_of
+from tessera.landing.lifecycle.work import title_of
 from tessera.library import Tessera
 from tessera.queue.models import Lease
 from tessera.repository import blockers
@@ -26,6 +27,7 @@ from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.supervisor.advice import REASON_CHARS, abridged
 from tessera.worker import Context, Release, Report, reports
 from tessera.worker.attempt import Handler
+from tessera.worker.outcomes import HandOn
 
 _ERROR_CODE: Final = re.compile(r"^[a-z_]+: ")  # with which the worker introduces the store's rejection
 
@@ -48,7 +50,7 @@ class TaskProgress:
         self._store = store
         self._is_lander = spec.agents is None
         self._titles: dict[str, str] = {}  # of running tasks, by id
-        self._unchanged: dict[str, str] = {}  # the final messages of tasks that changed nothing, by id
+        self._finished: dict[str, dict[str, Any]] = {}  # the outputs that agents are submitting, by id
 
     def watch(self, handler: Handler, *, is_agent: bool) -> Handler:
         """Wrap an async handler, to report when it starts a task and when its agent asks a question."""
@@ -60,14 +62,14 @@ class TaskProgress:
                 kind_of(question) for question in context.handover.questions if not question.answered_at
             }
             if open_kinds <= {None, Kind.DEPENDENCY}:  # a blocked task is retried every few seconds
-                has_only_waited = bool(lease.dependencies) and context.handover.checkpoint is None
-                has_run = lease.attempts > 1 and (self._is_lander or not has_only_waited)
-                self._say(f"started: {title}{_occasion(lease, is_agent=is_agent, has_run=has_run)}")
+                has_run = context.handover.checkpoint is not None and lease.attempts > 1
+                occasion = _occasion(lease, change_of(context), is_agent=is_agent, has_run=has_run)
+                self._say(f"started: {title}{occasion}")
             outcome = await handler(lease, context)
             if isinstance(outcome, Release) and not context.stopping:
                 await asyncio.to_thread(self._report_release, lease, title)
-            elif isinstance(outcome, dict) and not outcome.get("files"):
-                self._unchanged[lease.task_id] = abridged(str(outcome.get("answer") or ""))
+            elif isinstance(outcome, HandOn) and isinstance(outcome.event, Submitted):
+                self._finished[lease.task_id] = outcome.output or {}
             return outcome
 
         return watched
@@ -78,17 +80,18 @@ class TaskProgress:
         title = self._titles.pop(lease.task_id, None)
         if title is None and report.word in (reports.FAILED, reports.LOST):
             title = read_title(self._store, lease.task_id)
-        message = self._unchanged.pop(lease.task_id, None)
+        output = self._finished.pop(lease.task_id, None)
         if report.word == reports.FAILED:
             what = "landing failed" if self._is_lander else "failed"
             self._say(f"{what}: {title} {_failure(report)}")
         elif report.word == reports.LOST:
             why = _ERROR_CODE.sub("", report.why)
             self._say(f"stopped: {title}: {shortened(why, REASON_CHARS) or 'its lease has ended'}")
-        elif report.word == reports.DONE and not self._is_lander and lease.kind != JOIN_KIND:
-            line = (
-                f"finished{'' if message is None else ' without changes'}: {title} ({report.seconds:.0f} s)"
-            )
+        elif output is not None and output.get("files"):
+            self._say(f"finished: {title} ({report.seconds:.0f} s)")
+        elif output is not None:
+            message = abridged(str(output.get("answer") or ""))
+            line = f"finished without changes: {title} ({report.seconds:.0f} s)"
             self._say(f"{line}: {message}" if message else line)
 
     def cannot_claim(self, trouble: TesseraError) -> None:
@@ -97,7 +100,7 @@ class TaskProgress:
 
     def cannot_hand_in(self, lease: Lease, seconds: float) -> None:
         """Print that a result could not be submitted and that the worker is retrying."""
-        title = self._titles.get(lease.task_id, team_tasks.original_id(lease.task_id))
+        title = self._titles.get(lease.task_id, lease.task_id)
         self._say(
             f"could not submit {title} (the store is not responding); retrying for up to {seconds:.0f} s"
         )
@@ -157,18 +160,16 @@ def _failure(report: Report) -> str:
     return f"({outlook}): {abridged(error)}"
 
 
-def _occasion(lease: Lease, *, is_agent: bool, has_run: bool) -> str:
+def _occasion(lease: Lease, change: Change, *, is_agent: bool, has_run: bool) -> str:
     """Return a suffix such as ` (retry 2)` that says why a task is starting again.
 
     The suffix is empty for a task's first start.
     """
     if lease.failures:
         return f" (retry {lease.failures})"
-    returned = split_brief(lease.brief)[1]
+    returned = change.returned
     if returned and returned.cause in (Cause.TAKE_OVER, Cause.HAND_BACK):
         return " (taken over by a person)"
-    if returned and returned.cause == Cause.RESUMED:
-        return " (its pull request was reopened or merged)"
     if has_run:
         return " (resumed)" if is_agent else " (restarted)"
-    return " (sent back)" if team_tasks.original_id(lease.task_id) != lease.task_id else ""
+    return " (sent back)" if returned else ""

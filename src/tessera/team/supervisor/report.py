@@ -2,8 +2,7 @@
 
 `status`, `top` and `tasks list` use the same rows. `summary` lays them out.
 
-A `UserTask` is one of the user's tasks with all that follows from it: further *rounds* of an agent's work,
-and the *landings* that merge it. A `Verdict` says whether landed work is still in the target branch.
+A `UserTask` is a change with its status. A `Verdict` says whether landed work is still in the target branch.
 """
 
 from __future__ import annotations
@@ -11,17 +10,16 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from typing import Final
 
 from msgspec import Struct, structs
 
 from tessera.changes import acceptance
-from tessera.changes.chains import STOPPED, UNFINISHED, Status
+from tessera.changes.change import Phase
 from tessera.changes.git_history.landed import Verdict
-from tessera.changes.names import TEAM_QUEUES
 from tessera.changes.problems import kind_of
 from tessera.changes.reviews import questions as review_questions
+from tessera.changes.state import UNFINISHED, Status
 from tessera.changes.stored import Excerpt
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
@@ -31,10 +29,6 @@ from tessera.core.paging import all_pages
 from tessera.core.redaction import redact
 from tessera.landing.dependencies import blocked, task_status
 from tessera.landing.dependencies.task_status import UserTask
-from tessera.landing.issues.issue_tasks import is_withdrawn
-from tessera.landing.lifecycle import team_tasks
-from tessera.landing.lifecycle.origin import generation_of
-from tessera.landing.lifecycle.pull_request_state import link_of
 from tessera.landing.lifecycle.team_tasks import with_id
 from tessera.landing.lifecycle.work import title_of
 from tessera.library import Tessera
@@ -54,13 +48,13 @@ class Row(Struct, frozen=True):
     """What has become of one of the user's tasks.
 
     Attributes:
-        task_id: The id of the original task.
-        last_id: The id of the round or landing that decides the status.
+        task_id: The id of the change.
+        last_id: The id of its newest task, which differs after a retry.
         commit: The commit that has the task's work today, if it has landed.
         cost_usd: The cost of all its rounds and reviews, without the `unpriced` ones.
         detail: Its error, its question, or what git shows in place of its work.
         commands: What the user can do next, by purpose.
-        branch: The branch in which a lead's change has landed. Other work lands in the report's target.
+        branch: The branch in which it has landed, if it names one. Other work lands in the report's target.
     """
 
     task_id: str
@@ -87,7 +81,7 @@ class Run(Struct, frozen=True):
         listed: The tasks of that plan. They are also reported if they failed earlier.
         missing: Tasks of earlier runs, which are reported while their work is not in the target.
         unstored: The rows of the plan's unfinished items that have no task in the store.
-        superseded: The landings whose items run again.
+        superseded: The tasks whose items run again.
         is_incomplete: True if the plan has open items that this run cannot finish.
     """
 
@@ -102,10 +96,10 @@ class Run(Struct, frozen=True):
 
     def includes(self, task: UserTask) -> bool:
         """Return True if a task belongs in this run's report, wherever its work is."""
-        if task.status is Status.REPLACED or task.last.task_id in self.superseded:
+        if task.status is Status.REPLACED or task.task.task_id in self.superseded:
             return False
-        has_failed = task.status is Status.FAILED and task.task_ids[0] in self.listed
-        return has_failed or task.status in UNFINISHED or task.last.updated_at >= self.started_at
+        has_failed = task.status is Status.FAILED and task.change_id in self.listed
+        return has_failed or task.status in UNFINISHED or task.task.updated_at >= self.started_at
 
 
 class Totals(Struct, frozen=True):
@@ -138,9 +132,10 @@ def read(
     """Build the report of `run`. Pass all `tasks` of its queues if they have already been read."""
     advice = advice or Advice()
     if tasks is None:
-        tasks = [task for queue in run.queues for task in tasks_of(store, queue)]
-    in_run = {task.task_ids[0] for task in tasks if run.includes(task)}
-    chosen = [task for task in tasks if task.task_ids[0] in in_run or task.task_ids[0] in run.missing]
+        tasks = [task for queue in run.queues for task in task_status.of_queue(store, queue)]
+    in_run = {task.change_id for task in tasks if run.includes(task)}
+    missing = run.missing - {task.change_id for task in tasks if task.change.followed_by}
+    chosen = [task for task in tasks if task.change_id in in_run or task.change_id in missing]
     rows = list(run.unstored)
     for row in rows_of(store, chosen, target, advice):
         is_missing = row.status in (Status.MISSING, Status.UNKNOWN)
@@ -155,21 +150,20 @@ def read(
 
 
 def verdicts_of(tasks: Iterable[UserTask], target: Target) -> dict[str, Verdict]:
-    """Look for the work of the landed `tasks`. Return the results by the original task's id.
+    """Look for the work of the landed `tasks`. Return the results by the change's id.
 
-    A lead's change belongs in its own branch, and all other work in `target`.
+    A change that names its target belongs in that branch, and all other work in `target`.
     """
-    landings = {tuple(task.task_ids): task for task in tasks if task.state.shown_status is Status.LANDED}
-    outcomes = {ids: task.chain.shown_landed for ids, task in landings.items()}
+    landings = {tuple(task.task_ids): task for task in tasks if task.status is Status.LANDED}
+    outcomes = {ids: task.landed for ids, task in landings.items()}
     changes = {ids: landed for ids, landed in outcomes.items() if landed and _own_branch(landings[ids])}
     verdicts = target.check({ids: landed for ids, landed in outcomes.items() if ids not in changes})
     verdicts |= target.check_own_branches(changes)
-    return {task_ids[0]: verdict for task_ids, verdict in verdicts.items()}
+    return {landings[ids].change_id: verdict for ids, verdict in verdicts.items()}
 
 
 def _own_branch(task: UserTask) -> str:
-    landed = task.chain.shown_landed
-    return landed.into if landed and task.first.queue == TEAM_QUEUE else ""
+    return task.landed.into if task.landed and task.change.assignment.merge.target else ""
 
 
 def rows_of(store: Tessera, tasks: Sequence[UserTask], target: Target | None, advice: Advice) -> list[Row]:
@@ -180,16 +174,16 @@ def rows_of(store: Tessera, tasks: Sequence[UserTask], target: Target | None, ad
     next_steps = NextSteps(store, advice)
     rows = []
     for task in tasks:
-        task_id = task.task_ids[0]
-        landed = task.chain.shown_landed
-        step = NextStep() if task.chain.is_still_landed else next_steps.of(task)
+        task_id = task.change_id
+        landed = task.landed
+        step = next_steps.of(task)
         verdict = verdicts.get(task_id) or Verdict(landed.landed if landed else None)
         row = Row(
             task_id=task_id,
-            last_id=task.last.task_id,
-            queue=task.first.queue,
+            last_id=task.task.task_id,
+            queue=task.origin.task.queue,
             title=titles[task_id],
-            status=task.state.shown_status,
+            status=task.status,
             commit=verdict.commit,
             cost_usd=sum(filter(None, costs[task_id])),
             unpriced=costs[task_id].count(None),
@@ -206,9 +200,9 @@ def rows_of(store: Tessera, tasks: Sequence[UserTask], target: Target | None, ad
 
 
 def titles_of(store: Tessera, tasks: Sequence[UserTask]) -> dict[str, str]:
-    """Return the short title of each task, by the original task's id."""
-    titles = {task.task_ids[0]: task.first.title for task in tasks}
-    for queue in {task.first.queue for task in tasks}:
+    """Return the short title of each task, by the change's id."""
+    titles = {task.change_id: task.title for task in tasks}
+    for queue in {task.origin.task.queue for task in tasks}:
         for page in all_pages(store.tasks, queue, limit=PAGE_MAX):
             for task in (task for task in page.tasks if task.task_id in titles):
                 title = title_of(titles[task.task_id], task.brief) or task.task_id
@@ -217,14 +211,10 @@ def titles_of(store: Tessera, tasks: Sequence[UserTask]) -> dict[str, str]:
 
 
 def costs_of(store: Tessera, tasks: Sequence[UserTask]) -> dict[str, list[float | None]]:
-    """Return the cost of each agent run in all rounds of each task, by the original task's id."""
-    costs: dict[str, list[float | None]] = {task.task_ids[0]: [] for task in tasks}
-    owners = {
-        member.task_id: task.task_ids[0]
-        for task in tasks
-        for member in (*task.chain.tasks, *task.chain.landings)
-        if member.attempts
-    }
+    """Return the cost of each agent run in all rounds of each task, by the change's id."""
+    costs: dict[str, list[float | None]] = {task.change_id: [] for task in tasks}
+    started = (task for task in tasks if task.task.attempts or len(task.task_ids) > 1)
+    owners = {task_id: task.change_id for task in started for task_id in task.task_ids}
     for task_id in owners if len(owners) <= _READ_SINGLY_MAX else [None]:  # None lists the jobs of all tasks
         with suppress(NotFound):  # retention has just removed it
             for page in all_pages(store.jobs, task_id, limit=PAGE_MAX):
@@ -238,43 +228,6 @@ def _totals(store: Tessera, queue: str, rows: Sequence[Row], since: str | None) 
     used = spent_on(store, queue, since)
     has_costs = bool(used.usd or used.unpriced or store.costs(queue).looked)
     return Totals(dict(counts), used.usd, used.unpriced, used.tokens, has_costs)
-
-
-def tasks_of(store: Tessera, queue: str) -> list[UserTask]:
-    """Return the status of the tasks in `queue`, each with its open pull request, if any.
-
-    A failed or cancelled task whose issue no longer needs work is reported as `CANCELLED`. If that issue has
-    a newer task, the old task is reported as `REPLACED` instead. These details cost extra requests, so the
-    frequently polled `task_status.of_queue` leaves them out.
-    """
-    tasks = task_status.of_queue(store, queue)
-    # `generation_of` returns an issue and the number of its task, so this keeps each issue's highest.
-    newest = dict(sorted(filter(None, (generation_of(task.task_ids[0]) for task in tasks))))
-    return [_with_forge_details(store, task, newest) for task in tasks]
-
-
-def own_ids(tasks: Iterable[UserTask]) -> dict[str, str]:
-    """Return the id that the user knows for the latest retry, round or landing of each task."""
-    return {task.last.task_id: task.own_id for task in tasks}
-
-
-def _with_forge_details(store: Tessera, task: UserTask, newest: dict[str, int]) -> UserTask:
-    with suppress(NotFound):  # retention has just removed it
-        issue = generation_of(task.task_ids[0])
-        if issue and task.status in STOPPED and is_withdrawn(store, task):
-            is_replaced = issue[1] < newest[issue[0]]
-            return replace(task, facts=replace(task.facts, is_withdrawn=True, is_replaced=is_replaced))
-        if _may_have_pull_request(task) and (link := link_of(store, store.task(task.last.task_id))):
-            return task.with_pull_request(link)
-    return task
-
-
-def _may_have_pull_request(task: UserTask) -> bool:
-    if task.pull_request or task.last.state in ("done", "cancelled") or task.status is Status.DISMISSED:
-        return False
-    is_new = not task.last.attempts and task.last.task_id == team_tasks.landing_id(task.task_ids[-1])
-    was_sent_back = any(team_tasks.original_id(task_id) != task_id for task_id in task.task_ids)
-    return was_sent_back or (task.last.kind == team_tasks.KIND and not is_new)
 
 
 class NextStep(Struct, frozen=True):
@@ -301,7 +254,7 @@ class NextSteps:
             step = self._blockage(task.blockage)
         elif task.status is Status.BLOCKED:
             first_line, _, details = task.reason.partition("\n")  # the first line names the task
-            is_retried = task.last.queue in TEAM_QUEUES  # by the supervisor, which stays
+            is_retried = task.task.queue == TEAM_QUEUE  # by the supervisor, which stays
             commands = {} if is_retried else {RESTART: self._command("up", "--drain")}
             step = NextStep(details.rpartition("\n")[0] or first_line, commands)
         elif (asked := task.state.question) and kind_of(asked) is None:
@@ -312,18 +265,18 @@ class NextSteps:
 
     def redo(self, task: UserTask) -> str:
         """Return the command that runs a finished task again. A call is repeated with its workflow."""
-        if task.first.kind == CALL_KIND and (workflow := self._store.task(task.task_ids[0]).parent_id):
+        if task.origin.task.kind == CALL_KIND and (workflow := task.origin.task.parent_id):
             return self._command("retry", workflow, "--copy")
-        return self._command("retry", task.task_ids[0], "-m", "Do it again.")
+        return self._command("retry", task.change_id, "-m", "Do it again.")
 
     def _failure(self, task: UserTask) -> NextStep:
-        last_id = task.last.task_id
-        detail = task.reason if last_id in task.task_ids else f"could not land: {task.reason}"
+        change_id = task.change.change_id
+        detail = f"could not land: {task.reason}" if task.change.phase is Phase.LANDING else task.reason
         if task.status is Status.REJECTED:
-            redo = self._command("retry", task.task_ids[0], "-m", "COMMENT")
-            return NextStep(detail, {} if task.first.kind == CALL_KIND else {"To send it back": redo})
-        logs = self._command("logs", last_id)
-        retry = self._command("retry", last_id)
+            redo = self._command("retry", task.change_id, "-m", "COMMENT")
+            return NextStep(detail, {} if task.origin.task.kind == CALL_KIND else {"To send it back": redo})
+        logs = self._command("logs", change_id)
+        retry = self._command("retry", change_id)
         return NextStep(detail, {"To see why": logs, "To try again": retry})
 
     def _blockage(self, blockage: blocked.Blockage) -> NextStep:

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
-from tessera.changes.chains import Status
+from tessera.changes.state import Status
 from tessera.core.text.safe_text import visible
 from tessera.library import Tessera
-from tessera.plans import storing
+from tessera.plans import matching, storing
 from tessera.plans.model import Item, Plan
 from tessera.plans.tasks import PlannedTask
 from tessera.team.supervisor import last_run, plan_check
@@ -56,17 +56,18 @@ class Reruns:
         self._advice = advice
         self._arguments = tuple(arguments)
         self.history = storing.History()
+        stored = matching.StoredTasks(store, queue)
         if target:
-            self.history.landing = plan_check.landing_ids(store, queue, target)
+            self.history.merged = plan_check.merged_ids(stored, target)
         self._shown: dict[Item, plan_check.Earlier] = {}
         self._missing_count = 0
         self._superseded: set[str] = set()
         self._unused = set(requested)
         record = last_run.read(target.checkout) if target else None
-        for item, earlier in plan_check.undone_items(store, plan, queue, target).items():
+        for item, earlier in plan_check.undone_items(store, stored, plan, target).items():
             names = {earlier.task_ids[0], *([ALL_MISSING] if earlier.status is Status.MISSING else ())}
             names.update(earlier.numbers)
-            if not earlier.retry and not names.isdisjoint(requested):
+            if not names.isdisjoint(requested):
                 self._unused -= names
                 self._superseded.add(earlier.last_id)
                 self._reopen(item)
@@ -118,9 +119,7 @@ class Reruns:
         self.history.statuses[item] = _PLAN_STATUSES[earlier.status]
         if earlier.holds or (earlier.is_lost and item.is_open):
             self.history.holding.add(item)
-        if earlier.retry:
-            advice = f"To try again: {self._advice.command(*earlier.retry)}"
-        elif self._arguments:
+        if self._arguments:
             advice = f"{RUN_AGAIN}: {self._command(earlier.task_ids[0])}"
         else:
             advice = "Reword it for a new task"

@@ -5,12 +5,11 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import replace
 from typing import Final
 
 from msgspec import structs
 
-from tessera.changes.chains import Status
+from tessera.changes.state import Status
 from tessera.core.redaction import redact
 from tessera.landing.dependencies import task_status
 from tessera.landing.lifecycle.team_tasks import read_title
@@ -58,8 +57,8 @@ class RunReporter:
             task
             for queue in run.queues
             for task in task_status.of_queue(self._store, queue)
-            if task.landed and task.landed.into == branch
-            if task.last.task_id not in self._reported and task.task_ids[0] not in run.listed
+            if task.landed and task.landed.into == branch and not task.change.followed_by
+            if task.task.task_id not in self._reported and task.change_id not in run.listed
         ]
         verdicts = report.verdicts_of(earlier, self._target)
         if missing := {task_id for task_id, verdict in verdicts.items() if verdict.status is Status.MISSING}:
@@ -73,7 +72,7 @@ class RunReporter:
 
     def interim(self, run: Run, questions: Iterable[Question]) -> None:
         """Print the report of a run that waits for people, with the `questions` that belong to no task."""
-        tasks = [task for queue in run.queues for task in report.tasks_of(self._store, queue)]
+        tasks = [task for queue in run.queues for task in task_status.of_queue(self._store, queue)]
         run_report = self._read(run, tasks, questions)
         for row in run_report.tasks:
             row.commands.pop(RESTART, None)
@@ -90,8 +89,7 @@ class RunReporter:
         last_run.write(self._state, record)
 
     def _read(self, run: Run, tasks: Sequence[task_status.UserTask], questions: Iterable[Question]) -> Report:
-        advice = replace(self._advice, own_ids=report.own_ids(tasks))
-        run_report = report.read(self._store, run, self._target, advice, tasks)
+        run_report = report.read(self._store, run, self._target, self._advice, tasks)
         return structs.replace(run_report, tasks=[*run_report.tasks, *map(self._row_of, questions)])
 
     def _row_of(self, question: Question) -> Row:

@@ -45,7 +45,13 @@ def named_agents(settings: TeamConfig) -> Iterator[tuple[str, Agents]]:
 def lander_spec(settings: TeamConfig, root: Path) -> WorkerSpec:
     """Return the configuration of the merge worker, which merges finished tasks from all queues."""
     spec = _supervised_spec(f"landing-{settings.queues[0]}", settings.queues, settings, root)
-    return replace(spec, budgets=settings.budgets, poll_seconds=1)
+    return replace(spec, budgets=settings.budgets, poll_seconds=1, reviewers=reviewers_in(settings))
+
+
+def reviewers_in(settings: TeamConfig) -> dict[str, Agents]:
+    """Return the blocks from which a merge worker chooses a change's default reviewer, by name."""
+    blocks = settings.named_blocks.items()
+    return {name: replace(block, fallback=()) for name, block in blocks if block.is_startable}
 
 
 def with_shared_settings(spec: WorkerSpec, settings: TeamConfig) -> WorkerSpec:

@@ -7,9 +7,8 @@ import textwrap
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, TextIO
 
-from tessera.changes.chains import Status
 from tessera.changes.git_history.landed import COMMIT_CHARS
-from tessera.changes.state import tally
+from tessera.changes.state import Status, tally
 from tessera.core.grouping import group_by
 from tessera.core.text.money import amount_text, total_text
 from tessera.core.text.safe_text import shortened, visible

@@ -10,20 +10,19 @@ from __future__ import annotations
 import signal
 import tempfile
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from enum import Enum, auto
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
-from tessera.changes.names import TEAM_LANDINGS
 from tessera.core.errors import Forbidden, InvalidRequest, RateLimited, ScopeDenied, Unavailable
 from tessera.core.locations import repository_store
 from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import Runtime
 from tessera.core.system.child_process import SupervisedProcess
 from tessera.core.system.file_lock import locked
-from tessera.landing.lifecycle import other_clones
+from tessera.landing.lifecycle import other_clones, team_tasks
 from tessera.library import Tessera
 from tessera.queue.models import QueueConfig
 from tessera.repository.config import TeamConfig
@@ -142,7 +141,7 @@ class Supervisor(ABC):
         """Return True if `_finish` was called, no agent is running, and no lead's change can land."""
         if not self._is_finishing or any(process.is_running for process in self._agent_workers()):
             return False
-        return not (self._lead_tasks and self._lead_tasks.has_work(self._store, [TEAM_LANDINGS]))
+        return not (self._lead_tasks and self._lead_tasks.is_landing(self._store))
 
     def _stop(self) -> None:
         """Stop all processes. Workers return their tasks to the queue."""
@@ -164,9 +163,14 @@ class Supervisor(ABC):
 
 
 def define_lead_queues(store: Tessera) -> None:
-    """Create the queue of the leads' tasks and its merge queue, unless they exist."""
-    define_queues(store, [TEAM_QUEUE], backoff_base_seconds=RETRY_SECONDS)
-    define_queues(store, [TEAM_LANDINGS])
+    """Create the queue of the leads' tasks, unless it exists."""
+    define_team_queues(store, [TEAM_QUEUE], backoff_base_seconds=RETRY_SECONDS)
+
+
+def define_team_queues(store: Tessera, names: Sequence[str], **settings: Any) -> None:
+    """Create the queues of coding agents, each with one for the checks and landings of workflows."""
+    define_queues(store, names, coding_agents=True, **settings)
+    define_queues(store, map(team_tasks.queue_for, names))
 
 
 def define_queues(store: Tessera, names: Iterable[str], **settings: Any) -> None:
@@ -174,9 +178,11 @@ def define_queues(store: Tessera, names: Iterable[str], **settings: Any) -> None
     existing = {queue.name: queue for queue in store.queues()}
     for name in names:
         queue = existing.get(name) or _create_queue(store, name, settings)
-        if not queue.max_crashes:
-            with suppress(Forbidden, ScopeDenied):  # not an admin key
+        with suppress(Forbidden, ScopeDenied):  # not an admin key
+            if not queue.max_crashes:
                 store.define_queue(name, max_crashes=CRASHES_MAX)
+            if settings.get("coding_agents") and not queue.coding_agents:
+                store.define_queue(name, coding_agents=True)
 
 
 def _create_queue(store: Tessera, name: str, settings: dict[str, Any]) -> QueueConfig:

@@ -19,8 +19,8 @@ from tessera.changes.names import POLLING_QUEUE_SUFFIX
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.locations.store_urls import is_service
-from tessera.landing.dependencies.task_status import is_success
-from tessera.landing.lifecycle import other_clones, team_tasks
+from tessera.landing.dependencies.task_status import is_success, of_queue
+from tessera.landing.lifecycle import other_clones
 from tessera.landing.merging import destinations
 from tessera.library import Tessera
 from tessera.repository.blockers import Blocked
@@ -35,7 +35,6 @@ from tessera.team.supervisor import (
     plan_record,
     preflight,
     processes,
-    report,
     services,
     specs,
 )
@@ -46,7 +45,7 @@ from tessera.team.supervisor.processes import Signals
 from tessera.team.supervisor.progress import OpenQuestions
 from tessera.team.supervisor.report import Run
 from tessera.team.supervisor.run_reporter import RunReporter
-from tessera.team.supervisor.supervisor import Ending, Supervisor, define_queues
+from tessera.team.supervisor.supervisor import Ending, Supervisor, define_queues, define_team_queues
 
 if TYPE_CHECKING:
     from tessera.team.supervisor.app_workers import AppWorkers
@@ -111,8 +110,9 @@ class ForegroundSupervisor(Supervisor):
         self._maintain_at_us = self._news_at_us = 0
         self._locks = ExitStack()
 
-        polling = [queues[0] + POLLING_QUEUE_SUFFIX] if self._polls_forge else []
-        define_queues(store, [*queues, *map(team_tasks.queue_for, queues), *polling])
+        define_team_queues(store, queues)
+        if self._polls_forge:
+            define_queues(store, [queues[0] + POLLING_QUEUE_SUFFIX])
         preflight.require_same_target(store, repository, queues)
         if not landing.push and (others := other_clones.holding_leases(store, queues, root)):
             raise InvalidRequest(other_clones.explanation(others))
@@ -283,13 +283,13 @@ class ForegroundSupervisor(Supervisor):
         """Delete obsolete branches and print the summary. Return True if the run was a success."""
         repository = self._repository
         store = self._store
-        tasks = [task for queue in run.queues for task in report.tasks_of(store, queue)]
+        tasks = [task for queue in run.queues for task in of_queue(store, queue, with_replaced=True)]
         try:
             target = repository.local_target()
             cleanup.delete_merged(repository, target)
         except Blocked:
             target = repository.checkout.commit_of("HEAD")
-        cleanup.delete_landed(store, repository, tasks)
+        cleanup.delete_landed(repository, tasks)
         repository.branches.collect_garbage()
         for line in cleanup.report_leftovers(repository.checkout, target, tasks, with_pull_requests=False):
             self._say(line)

@@ -16,13 +16,13 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from tessera.changes.calls import Change, call_in
+from tessera.changes.assignments import Delivery, Merge
 from tessera.core.locations.repository_store import repository_of
 from tessera.core.names import TEAM_QUEUE
 from tessera.core.retries import retried
 from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import locked
-from tessera.landing.lifecycle.work import split_brief
+from tessera.landing.lifecycle.held_change import change_of
 from tessera.library import Tessera
 from tessera.queue.models import Lease, Question
 from tessera.repository import blockers
@@ -73,19 +73,22 @@ class VerificationGate:
         """Wrap an async task handler. Reading tasks, repairs and work in progress pass immediately."""
 
         async def guarded(lease: Lease, context: Context) -> Any:
-            change = call_in(lease.brief).change
-            is_new = context.handover.checkpoint is None and split_brief(lease.brief)[1] is None
-            if change and is_new and self.spec.landing.preflight != "skip":
-                outcome = await asyncio.to_thread(self._decide, change, context)
+            change = change_of(context)
+            merge = change.assignment.merge
+            # Only `tessera up` has verified the team's own target.
+            has_own_target = merge.target and change.assignment.delivery in (Delivery.MERGE, Delivery.FILES)
+            is_new = context.handover.checkpoint is None and change.returned is None
+            if has_own_target and is_new and self.spec.landing.preflight != "skip":
+                outcome = await asyncio.to_thread(self._decide, merge, context)
                 if outcome is not None:
                     return outcome
             return await handler(lease, context)
 
         return guarded
 
-    def _decide(self, change: Change, context: Context) -> Park | Release | None:
+    def _decide(self, merge: Merge, context: Context) -> Park | Release | None:
         team_workspaces = self.workspaces
-        committed = replace(change, is_uncommitted=False)  # unfinished work is expected to fail
+        committed = replace(merge, is_uncommitted=False)  # unfinished work is expected to fail
         workspaces = Workspaces(
             team_workspaces.repository.toward(committed),
             team_workspaces.settings,
