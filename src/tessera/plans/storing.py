@@ -439,7 +439,7 @@ class _Changes:
         """Return True if the task is running or finished, or has child tasks or a checkpoint.
 
         A task that was claimed and then released untouched does not count. Nor does a checkpoint that a retry
-        has inherited, unless it holds an agent's final result, in which case no agent would read the new text.
+        has inherited, unless it holds an agent's final result, in which case no agent would read an edit.
         """
         if task.state not in UNSTARTED or task.children or self._stored.is_past_first_run(task):
             return True

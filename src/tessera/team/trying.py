@@ -145,10 +145,8 @@ def _version_of(found: StoredChange, repository: Repository) -> _Version | None:
                 raise InvalidState(earlier_work.missing(repository, work))
             return _Version(work.commit, "the agent's finished change")
         if commit := _unfinished_work(found, checkpoint, repository):
-            is_running = checkpoint is running and not found.has_ended
-            return _Version(
-                commit, f"the agent's unfinished work {'so far' if is_running else 'as it was left'}"
-            )
+            state = "so far" if checkpoint is running and not found.has_ended else "as it was left"
+            return _Version(commit, f"the agent's unfinished work {state}")
     return None
 
 

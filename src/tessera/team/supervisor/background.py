@@ -32,6 +32,7 @@ from tessera.repository.blockers import Blocked
 from tessera.repository.config import Agents
 from tessera.repository.git import checkout_recovery
 from tessera.repository.git.checkout import Checkout
+from tessera.repository.git.clone import content_of
 from tessera.repository.git.repository import Repository
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.setup import agreed_settings
@@ -82,6 +83,7 @@ class BackgroundSupervisor(Supervisor):
         self._read_at_us = self._reap_at_us = 0
         self._counts: object = None  # when the tasks were last read
         self._last_error = ""
+        self._head = content_of(repository.checkout.git_dir / "HEAD")
         # An earlier supervisor may have been killed, or the repository may have moved from under its workers.
         holders = {task.worker for task in lead_tasks.tasks(store, "leased")}
         self._clean_up(lambda worker: worker in holders or self._is_own_worker(worker))
@@ -161,6 +163,7 @@ class BackgroundSupervisor(Supervisor):
         tasks = list(self._lead_tasks.tasks(store, "ready", "leased"))
         if tasks or self._has_unfinished_work():
             self._unfinished_at_us = now_us
+        self._follow_checkout(tasks)
         needed = self._read_demand(tasks, available)
         has_changes = any(needed.busy.intersection(lander.addresses) for lander in self._landers)
         for spec in self._landers if self._is_finishing else [*self._landers, *self._agents]:
@@ -177,8 +180,18 @@ class BackgroundSupervisor(Supervisor):
         is_busy = any(self._was_busy(name, now_us) for name in self._busy_at_us)
         self._lead_tasks.publish(is_resting=not is_busy)
 
+    def _follow_checkout(self, tasks: Sequence[FoundTask]) -> None:
+        """Stop idle workers after a `git switch`. They keep the first branch as the default target."""
+        head = content_of(self._repository.checkout.git_dir / "HEAD")
+        if head == self._head or any(task.state == "leased" for task in tasks):
+            return
+        if not self._lead_tasks.is_landing(self._store):
+            self._head = head
+            for process in [*self._processes]:
+                self._remove_worker(process)
+
     def _read_demand(self, tasks: Sequence[FoundTask], available: Container[str]) -> _Demand:
-        """Return the demand of the ready and leased `tasks`. Only the `available` recipients can start one."""
+        """Return the demand of the ready and leased `tasks`. Only `available` recipients can start one."""
         store = self._store
         address_of = self._lead_tasks.address_of
         now_us = self._runtime.now_us()
