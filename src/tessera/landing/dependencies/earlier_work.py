@@ -203,7 +203,7 @@ def merge(
     merged.includes = list(dict.fromkeys([*(rejected.includes if rejected else ()), *includes]))
     excluded: list[str] = []
     for work in sources:
-        excluded += own_change.excluded_commits(context.store, repository, held(context), work, base)
+        excluded += own_change.excluded_commits(context.store, repository, held(context).task, work, base)
     _mark_as_merged(repository, worktree, excluded)
     remaining = list(works)
     conflicts: list[str] = []
@@ -273,18 +273,19 @@ def require_needed_work(context: Context, repository: Repository) -> None:
     assignment = change_of(context).assignment
     if not assignment.merge.target or assignment.runs_after_failures:
         return
-    needed: dict[landed.TaskIds, Landed] = {}
-    for task in needed_tasks.read(store, context.lease.dependencies):
-        if task.landed:
-            needed[task.landed.landed, task.stored.change.change_id if task.stored else task.task_id] = (
-                task.landed
-            )
+    tasks = needed_tasks.read(store, context.lease.dependencies)
+    needed = {
+        tuple(task.stored.task_ids if task.stored else [task.task_id]): task.landed
+        for task in tasks
+        if task.landed
+    }
     verdicts = {}
     with suppress(Unreadable):  # the next git command reports that
-        verdicts = landed.in_branch(repository.checkout.git_dir, repository.branch, needed) if needed else {}
-    for ids, outcome in needed.items():
-        if outcome.is_uncommitted and not _has_part_of(repository, outcome.landed):
-            verdicts[ids] = landed.Verdict(None, "was applied to uncommitted files, and is not there")
+        if needed:
+            git_dir = repository.checkout.git_dir
+            verdicts = landed.in_branch(
+                git_dir, repository.branch, needed, in_files=repository.is_uncommitted
+            )
     absent = [(ids[-1], each) for ids, each in verdicts.items() if not (each.commit or each.may_be_edited)]
     if absent and not _may_run(context):
         task_id, verdict = absent[0]
@@ -294,24 +295,6 @@ def require_needed_work(context: Context, repository: Repository) -> None:
             f' {verdict.detail}. Restore that work, or answer "{RUN}" to continue without it, or cancel this'
             " task.",
         )
-
-
-def _has_part_of(repository: Repository, applied: str) -> bool:
-    """Return True if the target has any part of `applied`, a commit that was applied to uncommitted files.
-
-    A file that has been edited since counts as having the change.
-    """
-    git = repository.clone.git
-    tip = repository.local_target()
-    if not repository.obtain(applied):  # git has collected it
-        return True
-    before = git.text("rev-parse", f"{applied}^")
-    head = repository.checkout.commit_of(repository.branch)
-    repository.obtain(head)
-    committed = git.text("merge-base", before, head, exit_codes=(0, 1))
-    files = set(git.changed_files(before, applied))
-    edited = files.intersection(*(git.changed_files(each, tip) for each in filter(None, (before, committed))))
-    return bool(edited or files.difference(git.changed_files(applied, tip)))
 
 
 def _may_run(context: Context) -> bool:

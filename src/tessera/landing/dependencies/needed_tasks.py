@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import batched
 from typing import Any, Final
 
 from tessera.changes.change import DELIVERED, Ending, Work
@@ -77,10 +76,10 @@ def read(store: Tessera, outcomes: Sequence[Outcome]) -> list[Needed]:
 
 def _changes_by_task(store: Tessera, task_ids: Sequence[str]) -> dict[str, StoredChange]:
     changes: dict[str, StoredChange] = {}
-    for batch in batched(task_ids, PAGE_MAX):
+    for first in range(0, len(task_ids), PAGE_MAX):
         with suppress(*_UNREADABLE):
-            for stored in store.code_changes(task_ids=list(batch), limit=PAGE_MAX).changes:
-                changes |= dict.fromkeys(stored.task_ids, stored)
+            page = store.code_changes(task_ids=list(task_ids[first : first + PAGE_MAX]), limit=PAGE_MAX)
+            changes |= {task_id: stored for stored in page.changes for task_id in stored.task_ids}
     return changes
 
 

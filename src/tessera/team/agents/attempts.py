@@ -447,7 +447,7 @@ def session_usd(context: Context, session: str) -> float:
 
 
 def _old_messages(context: Context, saved: Checkpoint) -> list[str]:
-    """Return the ids of the unread messages that belong to earlier rounds. A new comment on an issue does not."""
+    """Return the ids of the unread messages of earlier rounds, except an issue's new comments."""
     authors = (agent_checkpoint.read(each.agent) for each in history.earlier_rounds(context))
     heard = {note_id for author in authors if author for note_id in author.heard}
     since = change_of(context).since

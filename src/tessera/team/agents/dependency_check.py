@@ -81,7 +81,10 @@ class DependencyCheck:
             return self.spec.landing.gates
         if dependency.stored.change.assignment.delivery not in _MUST_CHANGE_FILES:
             return False
-        return not delivery.is_exempt(context.store, context.store.code_change(dependency.task_id))
+        found = context.store.code_change(dependency.task_id)
+        last = agent_checkpoint.read(found.rounds[-1].agent) if found.rounds else None
+        exit_decides = last is not None and last.exit_decides
+        return not delivery.is_exempt(context.store, found.task, found.change, exit_decides=exit_decides)
 
     def _block(self, context: Context, dependency: Needed) -> Park | Release:
         """Handle a failed dependency: ask a person, or cancel a subtask that its parent can deal with."""

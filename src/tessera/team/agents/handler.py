@@ -2,8 +2,8 @@
 
 `saved` is the attempt's checkpoint, from which interrupted work continues. If its `answer` is set, the agent
 has finished and only committing remains. The caller has read the task's change with `held_change.hold`. A
-handler reports the event `Submitted`, or returns `Park` to wait for a person's answer, or `Release` to put the
-task back in its queue.
+handler reports the event `Submitted`, or returns `Park` to wait for a person's answer, or `Release` to put
+the task back in its queue.
 """
 
 from __future__ import annotations

@@ -144,7 +144,7 @@ FOR_LIVE_SESSIONS: Final = Rules(
 
 
 def may_split(assignment: Assignment) -> bool:
-    """Return True if a task may have subtasks. They get the default assignment, so it must not differ much."""
+    """Return True if a task may have subtasks. They would escape its own target, reviewer or rivals."""
     merge = assignment.merge
     return not (assignment.snapshot or merge.target or merge.lander or merge.needs_approval or merge.attempts)
 

@@ -33,7 +33,7 @@ from tessera.landing.lifecycle.commit_message import (
     with_trailers,
     without_ci_markers,
 )
-from tessera.landing.lifecycle.held_change import change_of
+from tessera.landing.lifecycle.held_change import change_of, held
 from tessera.landing.lifecycle.origin import origin_in
 from tessera.landing.lifecycle.team_tasks import leased_title
 from tessera.landing.lifecycle.work import fitted, output_for, shortened_answer
@@ -168,7 +168,7 @@ def submission(
     if finished.commit == saved.worktree.base and not has_pull_request:
         work = None
         output: dict[str, Any] = {"answer": finished.answer, "branch": None, "outcome": finished.outcome}
-        lands = lands and _needs_merge_worker(repository, context, finished)
+        lands = lands and _needs_merge_worker(repository, context, saved, finished)
     else:
         work = _work(repository, saved, finished)
         redact = transcript.of(context).redact if repository.landing.gates else str
@@ -197,15 +197,17 @@ def _work(repository: Repository, saved: Checkpoint, finished: Finished) -> Work
     )
 
 
-def _needs_merge_worker(repository: Repository, context: Context, finished: Finished) -> bool:
+def _needs_merge_worker(
+    repository: Repository, context: Context, saved: Checkpoint, finished: Finished
+) -> bool:
     """Return True if a result without a commit must be ticked in its plan, or accepted by a person."""
     brief = context.lease.brief
     if repository.landing.tick and source_in(brief):
         return True
-    expects_work = finished.outcome == "done" or change_of(context).returned or origin_in(brief)
-    return bool(expects_work) and not delivery.is_exempt(
-        context.store, context.store.code_change(context.lease.task_id)
-    )
+    found = held(context)
+    if not (finished.outcome == "done" or found.change.returned or origin_in(brief)):
+        return False
+    return not delivery.is_exempt(context.store, found.task, found.change, exit_decides=saved.exit_decides)
 
 
 def _warn(
