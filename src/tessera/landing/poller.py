@@ -81,7 +81,7 @@ def progress_since(store: Tessera, queues: Sequence[str], since: str) -> Progres
 
 
 def _ended_in(counts: Counts, queues: Sequence[str]) -> int:
-    """Count the done, dead and cancelled tasks in `queues` and in each queue's merge queue."""
+    """Count the done, dead and cancelled tasks in `queues`, and in those of their workflows' landings."""
     names = (*queues, *map(team_tasks.queue_for, queues))
     return sum(each.done + each.dead + each.cancelled for name in names if (each := counts.queues.get(name)))
 

@@ -16,7 +16,7 @@ from tessera.changes.stored import BRANCH_PREFIX
 from tessera.core.timestamps import instant_us
 from tessera.landing.issues import relay, status_comment
 from tessera.landing.issues.issue_tasks import ADOPT, IssueTasks, read_text
-from tessera.landing.lifecycle import origin, pull_request_state, team_tasks
+from tessera.landing.lifecycle import pull_request_state
 from tessera.landing.pull_requests import texts
 from tessera.library import Tessera
 from tessera.repository.forges.model import Comment, Forge, ForgeNotFound, Issue, PullRequest
@@ -47,7 +47,7 @@ class Admission:
     tasks: IssueTasks
     listed: Mapping[int, Issue]  # the open issues with the label
     active: dict[int, str]  # the ids of their tasks
-    ended: Mapping[int, str]  # the ids of tasks from before an issue was closed or lost its label
+    generations: Mapping[int, int]  # of the latest task of each issue that has had one
     admissible: set[int]  # the listed issues that may be admitted now
     room: int  # how many more may be admitted
     others: OtherTeams | None  # None if the team uses no pull requests
@@ -62,7 +62,8 @@ class Admission:
 
     def _decide(self, issue: Issue, depth: int) -> Decision | None:
         comments = self.forge.comments(issue.number)
-        if self.others and (why := self.others.hold(issue.number, comments, self.ended.get(issue.number))):
+        generation = self.generations.get(issue.number, 0) + 1
+        if self.others and (why := self.others.hold(issue.number, comments, generation)):
             return Decision(status_comment.Report(why), is_foreign=True)
         task_text = read_text(self.forge, issue, comments)
         if task_text is None:
@@ -77,14 +78,14 @@ class Admission:
         if awaited or foreign_references or len(local_numbers) > DEPENDENCIES_MAX:
             return Decision(status_comment.Report(waiting), awaited=awaited)
         posted_status = status_comment.read(self.forge, comments)
-        task_id = self.tasks.next_id(issue.number, self.ended.get(issue.number))
-        while not self.tasks.enqueue(
-            task_id, issue, task_text, [self.active[other] for other in local_numbers]
-        ):
+        task_id = self.tasks.id_for(issue.number, generation)
+        depends_on = [self.active[other] for other in local_numbers]
+        while not self.tasks.enqueue(issue, generation, task_text, depends_on):
             if posted_status and posted_status.task_id == task_id and not posted_status.has_ended:
                 removed = f"The task has ended and is no longer stored. {status_comment.RESTART}"
                 return Decision(status_comment.Report(removed, task_id))
-            task_id = self.tasks.next_id(issue.number, task_id)
+            generation += 1
+            task_id = self.tasks.id_for(issue.number, generation)
         self.active[issue.number] = task_id
         self.room -= 1
         return Decision(
@@ -133,10 +134,10 @@ class OtherTeams:
     store: Tessera
     issue_tasks: IssueTasks
 
-    def hold(self, number: int, comments: Sequence[Comment], ended: str | None) -> str | None:
-        """Return why issue `number` needs no task, or None. `ended` is its last task in this store."""
+    def hold(self, number: int, comments: Sequence[Comment], generation: int) -> str | None:
+        """Return why issue `number` needs no task, or None. `generation` would be that task's."""
         pulls = [pull for pull in self._open if self._is_for(pull, number)]
-        own_branches = self._own_branches(number, ended) if pulls else set()
+        own_branches = self._own_branches(number, generation) if pulls else set()
         for pull in (each for each in pulls if each.branch not in own_branches):
             why = (
                 f"Tessera has already opened {pull.url} for it, from another clone or store. Only the team"
@@ -170,24 +171,16 @@ class OtherTeams:
 
     def _completes(self, pull: PullRequest, number: int) -> bool:
         """Test both the branch and the description: a long name is cut, and people edit descriptions."""
-        name = BRANCH_PREFIX + self.issue_tasks.next_id(number, None)
+        name = BRANCH_PREFIX + self.issue_tasks.id_for(number, 1)
         is_named = pull.branch.startswith(f"{name}-")
         return is_named or texts.begins_with(pull.body, f"{texts.CLOSES} #{number}")
 
-    def _own_branches(self, number: int, ended: str | None) -> set[str]:
+    def _own_branches(self, number: int, generation: int) -> set[str]:
         """Return the pull request branches of the issue's earlier tasks, which a new task replaces."""
-        store = self.store
         branches = set()
-        task_id = None
-        _, task_count = origin.generation_of(ended or "") or ("", 0)
-        for _ in range(task_count):
-            task_id = self.issue_tasks.next_id(number, task_id)
-            chains = filter(
-                None, (team_tasks.chain_of(store, each.task_id) for each in relay.family(store, task_id))
-            )
-            for landing in (each for chain in chains for each in chain.landings):
-                if state := pull_request_state.read(store.handover(landing.task_id).checkpoint):
-                    branches.add(state.record.branch)
+        for earlier in range(1, generation):
+            for member in relay.family(self.store, self.issue_tasks.id_for(number, earlier)):
+                branches |= {state.record.branch for state in pull_request_state.all_states(member)}
         return branches
 
     def _close_if_merged(self, number: int, comments: Sequence[Comment]) -> str | None:

@@ -20,9 +20,11 @@ from typing import Any, Final
 import msgspec
 
 from tessera.changes import steering
+from tessera.changes.change import Phase
+from tessera.changes.lookups import find_change
 from tessera.changes.problems import Kind, kind_of
 from tessera.core.documents.exact_json import json_value
-from tessera.core.errors import InvalidRequest, NotFound, RateLimited, TesseraError, Unavailable
+from tessera.core.errors import InvalidRequest, RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.needs import RUN
 from tessera.core.redaction import redact
@@ -54,8 +56,9 @@ _BOOLEANS: Final = {"yes": True, "no": False}
 class _Place:
     """Where a topic belongs, and when its thread was read."""
 
-    pull_request: int | None
-    issue: int | None
+    pull_request: int | None = None
+    issue: int | None = None
+    is_landing: bool = False  # the topic is the merge worker's
     read: tuple[int, str] | None = None  # the thread, and its time of change
     reads: int = 0
 
@@ -74,11 +77,12 @@ class Conversation:
 
     def poll(self, threads: Mapping[int, str]) -> None:
         """Post new topics and read the replies. `threads` says when each open thread last changed."""
-        previous_places = self._places
-        self._places = {}
+        places = dict(self._places)
+        topics = sorted(self._topics(places), key=lambda topic: not topic.respond)
+        self._places = {topic.key: places[topic.key] for topic in topics}
         threads_with_topic = set[int]()
-        for topic in sorted(self._topics(), key=lambda topic: not topic.respond):
-            place = self._places[topic.key] = previous_places.get(topic.key) or self._place_of(topic.task_id)
+        for topic in topics:
+            place = places[topic.key]
             # An issue's status comment shows problems, without notifying anyone.
             numbers = (place.pull_request, None if topic.is_problem else place.issue)
             number = next((each for each in numbers if each in threads), None)
@@ -97,33 +101,38 @@ class Conversation:
                     self._say(f"warning: cannot use the comments of #{number}: {error}")
                 place.reads += 1
 
-    def _topics(self) -> Iterator[Topic]:
+    def _topics(self, places: dict[str, _Place]) -> Iterator[Topic]:
+        """Yield the current topics, and add the places of new ones to `places`."""
         store = self._store
         problem_delay_us = int(self._settings.poll_seconds * SECOND_US)
         counts = store.counts()
         now_us = instant_us(counts.as_of)
+
+        def is_landing(key: str, task_id: str) -> bool:
+            if key not in places:
+                places[key] = self._place_of(task_id)
+            return places[key].is_landing
+
         for queue in filter(counts.queues.__contains__, self._queues):
-            for question in blockers.all_open_questions(store, queue):
-                topic = _question_topic(store, question)
+            for question in filter(_is_shown, blockers.all_open_questions(store, queue)):
+                topic = _question_topic(store, question, is_landing(question.question_id, question.task_id))
                 # Many problems, such as a failed fetch, pass by themselves.
-                if topic and not (
-                    topic.is_problem and now_us < instant_us(question.asked_at) + problem_delay_us
-                ):
+                if not topic.is_problem or now_us >= instant_us(question.asked_at) + problem_delay_us:
                     yield topic
-            yield from (
-                _failure_topic(store, task) for task in find_all(store, queue, state="dead", unresolved=True)
-            )
+            for task in find_all(store, queue, state="dead", unresolved=True):
+                yield _failure_topic(store, task, is_landing(task.task_id, task.task_id))
 
     def _place_of(self, task_id: str) -> _Place:
-        place = _Place(pull_request=None, issue=None)
-        with suppress(NotFound):
-            task = self._store.task(task_id)
-            link = link_of(self._store, task)
-            place.pull_request = link.number if link else None
-            task = self._store.task(task.brief["task"]) if task.kind == team_tasks.KIND else task
-            if issue_and_task := issue_of(self._store, task, self._forge.repository):
-                place.issue, _ = issue_and_task
-        return place
+        found = find_change(self._store, task_id)
+        if found is None:
+            return _Place()
+        link = link_of(found)
+        issue_and_task = issue_of(self._store, found.task, self._forge.repository)
+        return _Place(
+            pull_request=link.number if link else None,
+            issue=issue_and_task[0] if issue_and_task else None,
+            is_landing=found.change.phase is Phase.LANDING,
+        )
 
     def _converse(self, number: int, topic: Topic) -> None:
         """Post `topic` in thread `number`. If it is already there, process the new replies to it."""
@@ -173,27 +182,28 @@ class Topic:
     """
 
     key: str
-    task_id: str
     text: str
     hint: str
     respond: Callable[[str, str], str | None] | None = None
     is_problem: bool = False
 
 
-def _question_topic(store: Tessera, asked: Question) -> Topic | None:
-    """Return the topic of an open question, or None if the forge should not show it."""
+def _is_shown(asked: Question) -> bool:
+    """Return True if an open question is a topic. The merge worker posts those about a pull request."""
+    return kind_of(asked) is not Kind.IDLE and asked.purpose not in ("pull_request", "take_over")
+
+
+def _question_topic(store: Tessera, asked: Question, is_landing: bool) -> Topic:
+    """Return the topic of an open question. `is_landing` is True if the merge worker has asked it."""
     schema = asked.answer_schema or {}
     kind = kind_of(asked)
-    topic = partial(Topic, asked.question_id, asked.task_id)
-    # A merge task posts its own questions about a pull request.
-    if kind is Kind.IDLE or asked.purpose in ("pull_request", "take_over"):
-        return None
+    topic = partial(Topic, asked.question_id)
     if kind not in (None, Kind.DEPENDENCY):
         text = f"This task is blocked:\n\n{texts.quotation(blockers.description(asked)[1])}"
         hint = "Tessera keeps trying, and continues as soon as the problem is fixed."
         return topic(f"{text}\n\n{hint}", hint, is_problem=True)
-    is_acceptance = asked.kind == team_tasks.KIND and asked.purpose == "acceptance"
-    if _is_approval(asked):
+    is_acceptance = is_landing and asked.purpose == "acceptance"
+    if is_approval(asked, is_landing):
         return topic(_APPROVAL, _APPROVAL)
     choices = _choices_of(asked)
     if choices:
@@ -217,12 +227,12 @@ def _question_topic(store: Tessera, asked: Question) -> Topic | None:
     return topic(f"This task needs an answer:\n\n{question}\n\n{hint}", hint, respond)
 
 
-def _failure_topic(store: Tessera, task: FoundTask) -> Topic:
-    """Return the topic of a dead task or merge task."""
-    what = "The agent's work could not land" if task.kind == team_tasks.KIND else "The task has failed"
+def _failure_topic(store: Tessera, task: FoundTask, is_landing: bool) -> Topic:
+    """Return the topic of a dead task."""
+    what = "The agent's work could not land" if is_landing else "The task has failed"
     hint = f"Reply {_RETRY}."
     text = f"{what}:\n\n{texts.quotation(redact(task.last_error or 'No reason was recorded.'))}\n\n{hint}"
-    return Topic(task.task_id, task.task_id, text, hint, partial(_retry, store, task.task_id))
+    return Topic(task.task_id, text, hint, partial(_retry, store, task.task_id))
 
 
 def on_the_forge(login: str) -> str:
@@ -238,9 +248,9 @@ def advice_in(text: str) -> str | None:
     return "".join(advice).replace("\r\n", "\n")
 
 
-def _is_approval(asked: Question) -> bool:
+def is_approval(asked: Question, is_landing: bool) -> bool:
     """Return True if a question asks for an approval, which cannot be given on the forge."""
-    if asked.kind == team_tasks.KIND:
+    if is_landing:
         return asked.purpose != "acceptance"
     return asked.purpose not in ("general", "acceptance", "dependency", "empty_dependency")
 
@@ -265,8 +275,6 @@ def _retry(store: Tessera, task_id: str, text: str, author: str) -> str | None:
 
 def answers_to(asked: Question, text: str) -> list[Any]:
     """Return the answer that a reply stands for, or an empty list."""
-    if _is_approval(asked):
-        return []
     schema = asked.answer_schema
     own_words = without_prefix(_QUOTATION.sub("", text))
     if choices := _choices_of(asked):

@@ -3,30 +3,30 @@
 A task's text is built from its issue and the comments, using only what trusted accounts wrote.
 
 An issue that is closed or loses its label is *withdrawn*, and a note on its task records that. If the issue
-returns, it gets a new task, with the next *generation* number in its id. A *round* is one pass of an agent
-over a task: work that is sent back gets another one.
+returns, it gets a new task, with the next *generation* number.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
 import msgspec
 
-from tessera.changes.cancelling import Canceller
-from tessera.changes.chains import UNFINISHED
-from tessera.changes.names import WITHDRAWN
-from tessera.core.errors import InvalidState, NotFound
+from tessera.changes import steering
+from tessera.changes.change import DELIVERED, Ending, Phase
+from tessera.changes.lookups import all_changes, find_change
+from tessera.changes.models import StoredChange
+from tessera.core.errors import NotFound
 from tessera.core.purposes import NoteKind
 from tessera.core.text.safe_text import shortened
 from tessera.landing.dependencies import task_status
 from tessera.landing.dependencies.task_status import UserTask
-from tessera.landing.lifecycle import team_tasks
-from tessera.landing.lifecycle.origin import ORIGIN, Origin, generation_of, withdrawn_at
+from tessera.landing.lifecycle import origin
+from tessera.landing.lifecycle.origin import ORIGIN, Origin
 from tessera.landing.lifecycle.work import fitted
 from tessera.landing.pull_requests import texts
 from tessera.library import Tessera
@@ -34,6 +34,8 @@ from tessera.queue.state.titles import TITLE_CHARS
 from tessera.repository.forges.model import Comment, Forge, Issue
 from tessera.repository.forges.quotations import without_untrusted
 
+WITHDRAWN: Final = "The issue was closed or lost its label."
+REPLACED: Final = "Its issue has a newer task."
 ADOPT: Final = texts.COMMAND_PREFIX  # starts a comment that takes the place of an untrusted description
 TEXT_BYTES_MAX: Final = 400_000
 TRUNCATED: Final = "\n[The remaining comments are too long to include.]"
@@ -47,59 +49,68 @@ _DEPENDENCIES: Final = re.compile(
 )
 
 
-class IssueTasks:
-    """Creates, finds and cancels the tasks of one repository's issues.
+@dataclass(frozen=True)
+class IssueTask:
+    """One of an issue's tasks, with the follow-ups that people have asked for."""
 
-    A task's text is built from its issue and the comments, using only what trusted accounts wrote.
-    """
+    generation: int
+    changes: Sequence[StoredChange]  # the issue's own, and then its follow-ups
+    current: UserTask  # the last of them
+
+    @property
+    def task_id(self) -> str:
+        """The id that is shown on the issue."""
+        return self.changes[0].change.change_id
+
+    @property
+    def has_ended(self) -> bool:
+        """True if nothing more happens, unless a person retries the task or follows it up."""
+        return self.current.stored.has_ended
+
+
+class IssueTasks:
+    """Creates, finds and cancels the tasks of one repository's issues."""
 
     def __init__(self, store: Tessera, queue: str, repository: str, worker: str) -> None:
         self._store = store
         self._queue = queue
         self._repository = repository
         self._worker = worker
-        self._withdrawn_at: dict[str, str | None] = {}  # by the id of a task's first round
-        name = re.sub(r"[^a-z0-9]+", "-", repository.rpartition("/")[2].lower()).strip("-")
-        self._prefix = f"{name[:60] or 'repository'}-issue-"
+        self._positions: dict[str, tuple[int, int] | None] = {}  # by the change's id
+        self._withdrawn_at: dict[str, str | None] = {}  # by `IssueTask.task_id`
 
-    def latest(self) -> dict[int, UserTask]:
-        """Return the newest task of each issue, by its number. Cancel older ones that were retried."""
-        by_generation = {}
-        for task in task_status.of_queue(self._store, self._queue):
-            name, generation = generation_of(id_of(task)) or ("", 0)
-            digits = name.removeprefix(self._prefix)
-            if digits.isdecimal():
-                by_generation[int(digits), generation] = task
-        latest = {number: by_generation[number, generation] for number, generation in sorted(by_generation)}
-        for (number, _), task in by_generation.items():
-            # A later round or a merge task may have a merge to record, and otherwise ends by itself.
-            is_first_round = team_tasks.original_id(task.last.task_id) == task.last.task_id
-            if (
-                task is not latest[number]
-                and task.status in UNFINISHED
-                and is_first_round
-                and task.last.kind != team_tasks.KIND
-            ):
-                self.cancel(latest_id(task))
-        return latest
+    def latest(self) -> dict[int, IssueTask]:
+        """Return the newest task of each issue, by its number. Record that older ones are replaced."""
+        by_position = dict(self._listed())
+        latest = {position[0]: position for position in sorted(by_position)}
+        for position, changes in by_position.items():
+            if position != latest[position[0]]:
+                self._replace(changes[-1])
+        newest = [by_position[position][-1] for position in latest.values()]
+        return {
+            number: IssueTask(generation, by_position[number, generation], current)
+            for (number, generation), current in zip(
+                latest.values(), task_status.of_changes(self._store, newest), strict=True
+            )
+        }
 
-    def next_id(self, number: int, previous: str | None) -> str:
-        """Return the id for an issue's next task: `NAME-issue-7` at first, then `NAME-issue-7.2`, etc."""
-        name_and_generation = generation_of(previous or "")
-        return f"{self._prefix}{number}" + (f".{name_and_generation[1] + 1}" if name_and_generation else "")
+    def id_for(self, number: int, generation: int) -> str:
+        """Return the id of one of an issue's tasks."""
+        return origin.task_id_for(self._repository, number, generation)
 
-    def enqueue(self, task_id: str, issue: Issue, text: TaskText, depends_on: Sequence[str]) -> bool:
-        """Create the task for `issue`, and return True on success.
+    def enqueue(self, issue: Issue, generation: int, text: TaskText, depends_on: Sequence[str]) -> bool:
+        """Create a task for `issue`, and return True on success.
 
-        If a deleted task once had `task_id`, create nothing and return False.
+        If that generation once had a task which is now deleted, create nothing and return False.
         """
-        origin = Origin(self._repository, issue.number, issue.url)
+        task_id = self.id_for(issue.number, generation)
+        source = Origin(self._repository, issue.number, issue.url, generation)
         self._store.enqueue(
             queue=self._queue,
             kind="task",
             task_id=task_id,
             title=text.title or None,
-            brief={"do": text.text, ORIGIN: msgspec.to_builtins(origin)},
+            brief={"do": text.text, ORIGIN: msgspec.to_builtins(source)},
             depends_on=list(depends_on),
         )
         try:
@@ -108,51 +119,63 @@ class IssueTasks:
             return False
         return True
 
-    def has_ended(self, task: UserTask) -> bool:
-        """Return True if Tessera has stopped tracking `task`, for example because its issue was closed."""
-        return task.status not in UNFINISHED and (self._withdrawal(task) or "") >= task.last.created_at
+    def is_tracked(self, task: IssueTask) -> bool:
+        """Return True unless the issue of `task` was withdrawn, and the task has not run since."""
+        return not task.has_ended or (self._withdrawal(task) or "") < task.current.task.created_at
 
-    def is_overruled(self, task: UserTask) -> bool:
+    def is_overruled(self, task: IssueTask) -> bool:
         """Return True if a person has continued `task` although its issue was withdrawn."""
-        return task.status in UNFINISHED and self._withdrawal(task) is not None
+        return not task.has_ended and self._withdrawal(task) is not None
 
-    def mark(self, task: UserTask, *, has_ended: bool) -> None:
+    def mark(self, task: IssueTask, *, has_ended: bool) -> None:
         """Record whether later polls should stop tracking `task` and updating its issue."""
         kind: NoteKind = "issue_closed" if has_ended else "issue_reopened"
         text = WITHDRAWN if has_ended else "The issue is open and has its label again."
         with suppress(NotFound):
-            self._store.note(text, latest_id(task), worker=self._worker, kind=kind)
-        self._withdrawn_at.pop(id_of(task), None)
+            self._store.note(text, task.current.task.task_id, worker=self._worker, kind=kind)
+        self._withdrawn_at.pop(task.task_id, None)
 
-    def cancel(self, task_id: str) -> None:
-        """Cancel a task's remaining work, including its retries, review rounds, merge and subtasks."""
-        with suppress(InvalidState, NotFound):  # it has ended, or is landing
-            Canceller(self._store, WITHDRAWN).cancel(task_id)
+    def withdraw(self, task: IssueTask) -> bool:
+        """Cancel a task and its subtasks. Return False if its work is delivered, or is just being merged."""
+        return steering.stop(self._store, task.current.task.task_id, Ending.WITHDRAWN, WITHDRAWN)
 
-    def _withdrawal(self, task: UserTask) -> str | None:
+    def _listed(self) -> Iterator[tuple[tuple[int, int], list[StoredChange]]]:
+        """Yield the issue number and generation of each issue's task, with its change and follow-ups."""
+        by_id = {each.change.change_id: each for each in all_changes(self._store, self._queue)}
+        for found in by_id.values():
+            if position := self._position_of(found):
+                changes = [found]
+                while follow_up := by_id.get(changes[-1].change.followed_by or ""):
+                    changes.append(follow_up)
+                yield position, changes
+
+    def _position_of(self, listed: StoredChange) -> tuple[int, int] | None:
+        """Return the issue number and generation of a change, if it is an issue's task. This is cached."""
+        change_id = listed.change.change_id
+        if change_id not in self._positions:
+            found = find_change(self._store, listed.task.task_id)  # a list has no inputs
+            self._positions[change_id] = None
+            if found and (source := origin.origin_in(found.task.brief)):
+                here = msgspec.structs.replace(source, repository=self._repository)
+                if generation := origin.generation_of(here, change_id):
+                    self._positions[change_id] = source.number, generation
+        return self._positions[change_id]
+
+    def _replace(self, found: StoredChange) -> None:
+        """End a change whose issue has a newer task."""
+        change = found.change
+        if change.ending is Ending.REPLACED or change.ending in DELIVERED or found.task.state == "done":
+            return
+        # Work that the merge worker has seen may have a merge to record, and otherwise ends by itself.
+        if found.has_ended or (change.phase is Phase.WORKING and not change.round):
+            steering.stop(self._store, found.task.task_id, Ending.REPLACED, REPLACED)
+
+    def _withdrawal(self, task: IssueTask) -> str | None:
         """Return when the task's issue was withdrawn, or None. The result is cached."""
-        task_id = id_of(task)
-        if task_id not in self._withdrawn_at:
-            self._withdrawn_at[task_id] = withdrawn_at(self._store, task.task_ids)
-        return self._withdrawn_at[task_id]
-
-
-def is_withdrawn(store: Tessera, task: UserTask) -> bool:
-    """Return True if the issue of `task` was closed or lost its label, and the task has not run since."""
-    return (withdrawn_at(store, task.task_ids) or "") >= task.last.created_at
-
-
-def latest_id(task: UserTask) -> str:
-    """Return the id of the newest task among `task`'s retries and review rounds."""
-    return task.task_ids[-1]
-
-
-def id_of(task: UserTask) -> str:
-    """Return the id under which `task` was first enqueued, before any retries or review rounds.
-
-    This works even if the retention policy has deleted the original task.
-    """
-    return team_tasks.original_id(task.task_ids[0])
+        if task.task_id not in self._withdrawn_at:
+            task_ids = (task_id for each in task.changes for task_id in each.task_ids)
+            self._withdrawn_at[task.task_id] = origin.withdrawn_at(self._store, task_ids)
+        return self._withdrawn_at[task.task_id]
 
 
 @dataclass(frozen=True)

@@ -3,9 +3,9 @@
 Each new, edited or deleted comment becomes a message, which is stored as a `Note` on the task. The note's
 subject names the comment and its version, so nothing is delivered twice.
 
-Comments can also arrive after the agent has finished, while a *landing* (the task that merges its branch) is
-under way. `UnreadComments` then sends the work back to an agent. If the task has already ended,
-`refuse_unread` says on the issue that no agent will read them.
+Comments can also arrive after the agent has finished, while its work is landing. `UnreadComments` then sends
+the work back to an agent. If the task has already ended, `refuse_unread` says on the issue that no agent will
+read them.
 
 Why: docs/decisions/coding-agents.md#a-comment-is-a-message
 """
@@ -19,18 +19,19 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from tessera.changes.names import Cause
+from tessera.changes.change import Cause, Phase
+from tessera.changes.lookups import find_change
+from tessera.changes.models import StoredChange
 from tessera.changes.problems import Kind
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import NOTE_BYTES_MAX, PAGE_MAX
-from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.issues import conversation, issue_tasks
-from tessera.landing.lifecycle import checkpoint, issue_messages, origin, resolution, team_tasks
+from tessera.landing.lifecycle import checkpoint, issue_messages, origin
 from tessera.landing.lifecycle.commit_message import summary_of
+from tessera.landing.lifecycle.held_change import held
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Postponed
-from tessera.landing.lifecycle.resolution import Dependency
 from tessera.landing.lifecycle.team_tasks import own_questions
-from tessera.landing.lifecycle.work import fitted, returned_in
+from tessera.landing.lifecycle.work import fitted
 from tessera.landing.merging import destinations
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.pull_requests import activity, texts
@@ -41,11 +42,10 @@ from tessera.repository.blockers import Blocked
 from tessera.repository.forges.model import Comment, Forge, ForgeError, ForgeNotFound, ForgeUnavailable, Issue
 from tessera.repository.forges.quotations import LEFT_OUT, without_untrusted
 
-UNFINISHED: Final = (resolution.State.UNFINISHED, resolution.State.LANDING)
 DESCRIPTION: Final = "description"
 _QUOTATION: Final = re.compile(rf"^ {{0,3}}>.*|{re.escape(LEFT_OUT.strip())}", re.MULTILINE)
 OUTAGE_POLLS: Final = 5  # before a landing counts as blocked; the poller gives up after as many
-_OUTAGES: Final = "forge_outages"  # in the landing's checkpoint
+_OUTAGES: Final = "forge_outages"  # in the merge worker's checkpoint
 
 
 def relay(
@@ -58,9 +58,10 @@ def relay(
 ) -> None:
     """Store the missing messages for an issue's task. This is safe to repeat, and to call concurrently."""
     task_and_subtasks = list(family(store, task_id))
-    if not task_and_subtasks or (task := task_and_subtasks[0].task) is None:
+    if not task_and_subtasks:
         return
-    notes = issue_messages.received(store, task)
+    task = task_and_subtasks[0].task
+    notes = issue_messages.received(store, task_and_subtasks[0])
     stored_subjects = {note.subject for note in notes}
     latest = _latest_versions(notes)
     items = list(_changes_since(forge, issue, comments, str(task.brief.get("do")), latest, listed))
@@ -76,18 +77,15 @@ def relay(
                 author = conversation.on_the_forge(item.author)
                 notes.append(store.note(part, task.task_id, worker=author, kind="message", subject=subject))
     for member in task_and_subtasks[1:]:
-        if notes and member.task and member.state in UNFINISHED:
-            _copy(store, notes, member.task)
+        if notes and not member.has_ended:
+            _copy(store, notes, member)
 
 
-def family(store: Tessera, task_id: str) -> Iterator[resolution.Dependency]:
-    """Yield the current state of a task, and then of its subtasks at any depth."""
-    current = resolution.resolve(store, task_id)
-    if current and current.task:
-        yield current
-        for child in {
-            child for each in team_tasks.lineage_of(store, current.task) for child in each.children
-        }:
+def family(store: Tessera, task_id: str) -> Iterator[StoredChange]:
+    """Yield a task's change, and then those of its subtasks at any depth."""
+    if found := find_change(store, task_id):
+        yield found
+        for child in found.task.children:
             yield from family(store, child)
 
 
@@ -109,35 +107,36 @@ def _split(message: str) -> Iterator[str]:
         message = message[len(part) :]
 
 
-def _copy(store: Tessera, notes: Sequence[Note], subtask: TaskView) -> None:
+def _copy(store: Tessera, notes: Sequence[Note], subtask: StoredChange) -> None:
     stored = {note.subject for note in issue_messages.received(store, subtask)}
     for note in notes:
         if note.subject not in stored:
-            store.note(note.text, subtask.task_id, worker=note.worker, kind="message", subject=note.subject)
+            store.note(note.text, subtask.task.task_id, worker=note.worker, kind="message", subject=note.subject)
 
 
 def update_task_text(
-    forge: Forge, store: Tessera, issue: Issue, comments: Sequence[Comment], task: UserTask
+    forge: Forge, store: Tessera, issue: Issue, comments: Sequence[Comment], task_id: str
 ) -> bool:
-    """Give `task` the current text of `issue` if possible. Otherwise `relay` sends the changes as messages.
+    """Give a task the current text of `issue` if possible. Otherwise `relay` sends the changes as messages.
 
     Return False if the issue names a new dependency, which the store cannot add to a task.
     """
     described = issue_tasks.read_text(forge, issue, comments)
-    last = task.last
     with suppress(NotFound, Forbidden, ScopeDenied):
-        stored = store.task(task.task_ids[-1])
+        found = store.code_change(task_id)
+        stored = found.task
         if described is None or described.text == (before := str(stored.brief.get("do"))):
             return True
         if not {*described.depends_on} <= {*issue_tasks.dependencies_in(before)}:
             return False
-        is_later_round = len(task.task_ids) > 1 or last.task_id != task.task_ids[0]
-        has_run = last.failures or stored.parks or stored.children
-        if is_later_round or has_run or store.handover(last.task_id).checkpoint is not None:
+        change = found.change
+        is_first_try = change.phase is Phase.WORKING and not change.returned and len(found.task_ids) == 1
+        has_run = stored.failures or stored.parks or stored.children or found.checkpoint is not None
+        if not is_first_try or has_run:
             return True
-        if not issue_messages.received(store, stored):  # the new text would repeat them
+        if not issue_messages.received(store, found):  # the new text would repeat them
             edit = {**stored.brief, "do": described.text}
-            store.edit_tasks([last.task_id], brief=edit, title=described.title or None)
+            store.edit_tasks([stored.task_id], brief=edit, title=described.title or None)
     return True
 
 
@@ -226,7 +225,7 @@ def _spaced(words: str) -> str:
 
 
 def answer_ids(
-    forge: Forge, store: Tessera, comments: Sequence[Comment], family: Iterable[Dependency]
+    forge: Forge, store: Tessera, comments: Sequence[Comment], family: Iterable[StoredChange]
 ) -> set[int]:
     """Return the ids of the comments that were, or may yet be, taken as answers by a task in `family`.
 
@@ -236,24 +235,29 @@ def answer_ids(
     comment_ids = texts.answer_ids(forge, comments)
     if not texts.own_comments(forge, comments, conversation.TOPIC_KEY):
         return comment_ids
-    for chain in filter(None, (team_tasks.chain_of(store, each.task_id) for each in family)):
-        advice = _advice_to(store, chain.tasks)
-        for task in (*chain.tasks, *chain.landings):
-            is_last = task.task_id == chain.last.task_id
-            retriable = list(_replies(forge, comments, task.task_id))  # to its failure
-            for question in store.questions(task.task_id, limit=PAGE_MAX).questions:
+    for found in family:
+        advice = _advice_to(store, found)
+        is_landing = found.change.phase is Phase.LANDING
+        for task_id in found.task_ids:
+            is_last = task_id == found.task.task_id
+            has_failed = is_last and found.task.state == "dead"
+            comment_ids |= _retries(_replies(forge, comments, task_id), advice, is_awaited=has_failed)
+            for question in store.questions(task_id, limit=PAGE_MAX).questions:
                 replies = list(_replies(forge, comments, question.question_id))
+                is_open = is_last and not question.answered_at
+                is_awaited = is_open and not conversation.is_approval(question, is_landing)
                 comment_ids |= {
-                    each.id for each, body in replies if _answers(question, each.author, body, is_last)
+                    each.id for each, body in replies if _answers(question, each.author, body, is_awaited)
                 }
-                retriable += replies if question.purpose == "acceptance" else []
-            for comment, body in retriable:
-                comment_advice = conversation.advice_in(body)
-                if comment_advice and (
-                    comment_advice in advice or (is_last and task.state in ("dead", "waiting"))
-                ):
-                    comment_ids.add(comment.id)
+                if question.purpose == "acceptance":
+                    comment_ids |= _retries(replies, advice, is_awaited=is_awaited)
     return comment_ids
+
+
+def _retries(replies: Iterable[tuple[Comment, str]], used: set[str], *, is_awaited: bool) -> set[int]:
+    """Return the ids of the replies that retry a task with advice which was `used`, or may still be."""
+    advice = {comment.id: conversation.advice_in(body) for comment, body in replies}
+    return {comment_id for comment_id, text in advice.items() if text and (is_awaited or text in used)}
 
 
 def _replies(forge: Forge, comments: Sequence[Comment], key: str) -> Iterator[tuple[Comment, str]]:
@@ -271,10 +275,10 @@ def _answers(asked: Question, author: str, body: str, is_awaited: bool) -> bool:
     return is_awaited and bool(meanings)
 
 
-def _advice_to(store: Tessera, rounds: Sequence[TaskView]) -> set[str]:
+def _advice_to(store: Tessera, found: StoredChange) -> set[str]:
     """Return the texts with which a task was retried."""
-    messages = issue_messages.all_messages(store, (each.task_id for each in rounds))
-    returned = returned_in(rounds[-1].brief)
+    messages = issue_messages.all_messages(store, found.task_ids)
+    returned = found.change.returned
     requests = returned.requests if returned else ()
     return {*(note.text for note in messages), *(each.partition("\n\n")[2] for each in requests)}
 
@@ -303,7 +307,7 @@ class UnreadComments:
             comments = forge.comments(number)
             relay(forge, store, issue, comments, task_id, self.settings.trusted)
             self._reply(candidate, number, comments)
-        return issue_messages.unread(store, candidate.task)
+        return issue_messages.unread(store, held(candidate.context))
 
     def answers_in(self, candidate: Candidate, comments: Sequence[Comment]) -> set[int]:
         """Return the ids of the comments that have reached the task as answers."""
@@ -320,11 +324,13 @@ class UnreadComments:
             if self.waits_for_forge:
                 return self._wait(candidate, error, problem)
             self.say(f"warning: {candidate.title}: {problem}")
-            notes = issue_messages.unread(context.store, candidate.task)
+            notes = issue_messages.unread(context.store, held(context))
         if not notes:
             return None
         is_at_limit = candidate.causes.count(Cause.COMMENTS) >= issue_messages.RUNS_MAX
-        if is_at_limit and context.store.task(context.lease.task_id).requeued_from is None:
+        task = held(context).task
+        was_just_retried = task.requeued_from is not None and task.created_at >= candidate.change.since
+        if is_at_limit and not was_just_retried:
             raise issue_messages.endless_dialogue()
         why = ["The issue has new comments.", activity.describe_messages(notes), activity.HOW_TO_REPLY]
         return NeedsChanges("\n\n".join(why), Cause.COMMENTS)
@@ -351,7 +357,7 @@ class UnreadComments:
         return Postponed(max(error.retry_seconds, self.settings.poll_seconds))
 
     def _reply(self, candidate: Candidate, number: int, comments: Sequence[Comment]) -> None:
-        notes = issue_messages.first_read_by(candidate.context.store, candidate.task)
+        notes = issue_messages.newly_read(candidate.context.store, held(candidate.context))
         if not notes or texts.own_comments(self.forge, comments, "reply", notes[-1].note_id):
             return
         answer = summary_of(candidate.answer)
@@ -363,18 +369,18 @@ class UnreadComments:
 
 
 def wake_landings(store: Tessera, task_id: str, announced: set[str]) -> bool:
-    """Wake the landings of a task and its subtasks for the unread messages that are not in `announced`.
+    """Wake a task and its subtasks if they are landing, for the unread messages that are not in `announced`.
 
-    Those are added to `announced`. Return False if this must be repeated, because a landing is running.
+    Those are added to `announced`. Return False if this must be repeated, because the merge worker holds one.
     """
     is_done = True
     for member in family(store, task_id):
-        if member.task and member.landing and member.state in UNFINISHED:
-            new = {note.note_id for note in issue_messages.unread(store, member.task)} - announced
-            if new and member.landing.state == "leased":
+        if member.change.phase is Phase.LANDING and not member.has_ended:
+            new = {note.note_id for note in issue_messages.unread(store, member)} - announced
+            if new and member.task.state == "leased":
                 is_done = False
             elif new:
-                _wake(store, member.landing)
+                _wake(store, member.task)
                 announced |= new
     return is_done
 
@@ -394,7 +400,7 @@ def refuse_unread(
     forge: Forge, store: Tessera, issue: Issue, comments: Sequence[Comment], task_id: str, why: str
 ) -> bool:
     """Say once on the issue which text an ended task has not acted on. Return True if that was news."""
-    notes = issue_messages.unread(store, store.task(task_id))
+    notes = issue_messages.unread(store, store.code_change(task_id))
     if not notes or texts.own_comments(forge, comments, texts.UNREAD, str(notes[-1].subject)):
         return False
     text = f"No agent has acted on the latest comments or edits here, because {why}"

@@ -16,7 +16,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final
 
-from tessera.changes.chains import UNFINISHED
+from tessera.changes.change import Ending, Phase
+from tessera.changes.lookups import find_change
+from tessera.changes.models import StoredChange
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.needs import RUN
@@ -24,17 +26,14 @@ from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened
 from tessera.core.timestamps import instant_us
 from tessera.landing.dependencies import blocked
-from tessera.landing.dependencies.task_status import UserTask
 from tessera.landing.issues import conversation, relay, status_comment
 from tessera.landing.issues.admission import Admission, OtherTeams, read_issue
 from tessera.landing.issues.conversation import READS
-from tessera.landing.issues.issue_tasks import IssueTasks, id_of, latest_id
-from tessera.landing.lifecycle import resolution, team_tasks
+from tessera.landing.issues.issue_tasks import IssueTask, IssueTasks
 from tessera.landing.lifecycle.origin import is_wanted, origin_in
 from tessera.landing.lifecycle.pull_request_state import link_of
 from tessera.landing.pull_requests import texts
 from tessera.library import Tessera
-from tessera.queue.models import TaskView
 from tessera.repository.forges.model import Forge, ForgeError, ForgeUnavailable, Issue
 from tessera.repository.worker_spec import WorkerSpec
 
@@ -58,7 +57,7 @@ class _IssueCache:
     may_have_landed: bool = False
     compared: object = None  # the issue and the state of its task, when its comments were last read
     reads: int = 0
-    announced: set[str] = field(default_factory=set)  # the messages for which a landing was woken
+    announced: set[str] = field(default_factory=set)  # the messages for which the merge worker was woken
     must_wake: bool = False
     is_edit_ignored: bool = False
     warning: str = ""
@@ -86,7 +85,7 @@ class IssueSource:
             store, spec.forge.issues.queue or spec.queues[0], forge.repository, spec.name
         )
         self.listed: dict[int, Issue] = {}
-        self._active: dict[int, UserTask] = {}
+        self._active: dict[int, IssueTask] = {}
         self._cache: defaultdict[int, _IssueCache] = defaultdict(_IssueCache)
         self._is_in_sync = False
         # The open question, and the issues that it names.
@@ -102,7 +101,7 @@ class IssueSource:
         open_issues = self._forge.open_issues(self._label)
         self.listed = {each.number: each for each in open_issues if is_wanted(each, self._label)}
         latest = self._tasks.latest()
-        self._active = {number: task for number, task in latest.items() if not self._tasks.has_ended(task)}
+        self._active = {number: task for number, task in latest.items() if self._tasks.is_tracked(task)}
         self._is_in_sync = True
         withdrawn: dict[int, Issue | None] = {}
         for number in sorted({*self._active, *self._cache}):
@@ -128,20 +127,19 @@ class IssueSource:
                     self._withdraw(number, issue, self._active.get(number))
                 elif issue and number in self._active:
                     self._report(
-                        number, status_comment.Report(status_comment.PAUSED, id_of(self._active[number]))
+                        number, status_comment.Report(status_comment.PAUSED, self._active[number].task_id)
                     )
                     self._cache[number].described = None
-        self._admit({number: id_of(task) for number, task in latest.items()})
+        self._admit({number: task.generation for number, task in latest.items()})
         return self._is_in_sync
 
-    def _admit(self, task_ids: dict[int, str]) -> None:
-        room = READY_MAX - sum(
-            task.last.state == "ready" and not task.last.attempts for task in self._active.values()
-        )
+    def _admit(self, generations: dict[int, int]) -> None:
+        tasks = (each.current.task for each in self._active.values())
+        room = READY_MAX - sum(task.state == "ready" and not task.attempts for task in tasks)
         new = [number for number in self.listed if number not in self._active and not self._is_held(number)]
         if room <= 0 or not new:
             return
-        active = {number: task_ids[number] for number in self._active if number in self.listed}
+        active = {number: task.task_id for number, task in self._active.items() if number in self.listed}
         admissible = set(filter(self._has_waited_for_edits, new))
         others = OtherTeams(self._forge, self._store, self._tasks) if self._settings.pull_requests else None
         admission = Admission(
@@ -149,7 +147,7 @@ class IssueSource:
             self._tasks,
             listed=self.listed,
             active=active,
-            ended=task_ids,
+            generations=generations,
             admissible=admissible,
             room=min(room, ADMISSIONS_MAX),
             others=others,
@@ -184,50 +182,41 @@ class IssueSource:
             cached.admit_at_us = min(now_us, instant_us(self.listed[number].updated_at)) + self._poll_us
         return now_us >= cached.admit_at_us
 
-    def _update(self, number: int, task: UserTask) -> None:
+    def _update(self, number: int, task: IssueTask) -> None:
         """Update the status comment on issue `number`. Close the issue once its fix is pushed."""
         cached = self._cache[number]
-        final = status_comment.final_landing(self._store, task)
+        final = status_comment.last_landed(self._store, task)
         issue = self.listed.get(number)
         if issue and self._tasks.is_overruled(task):
             self._tasks.mark(task, has_ended=False)
-        pushed_landing = final.landing if final and final.landed and final.landed.pushed_to else None
-        was_reopened = pushed_landing is not None and self._was_reopened(number, pushed_landing)
+        pushed = final if final and final.change.landed and final.change.landed.pushed_to else None
+        was_reopened = pushed is not None and self._was_reopened(number, pushed)
         if issue and not was_reopened:  # otherwise a new task gets the comments
             self._follow(issue, task)
-        is_ignored = cached.is_edit_ignored and task.status in UNFINISHED
-        state = (
-            task.status,
-            task.last.task_id,
-            task.last.state,
-            task.last.updated_at,
-            final is None,
-            is_ignored,
-        )
+        is_ignored = cached.is_edit_ignored and not task.has_ended
+        current = task.current
+        state = (current.status, current.task, current.change.phase, final is None, is_ignored)
         cached.may_have_landed = False
         if cached.described != state:
             status = status_comment.describe(self._store, task)
-            self._report(
-                number,
-                status_comment.Report(
-                    status + (status_comment.EDIT_IGNORED if is_ignored else ""), id_of(task)
-                ),
-            )
+            status += status_comment.EDIT_IGNORED if is_ignored else ""
+            self._report(number, status_comment.Report(status, task.task_id))
             cached.described = state
-        if pushed_landing:
+        if pushed:
             if was_reopened:
                 self._tasks.mark(task, has_ended=True)  # so that the next poll creates a new task
             else:
                 self._forge.close_issue(number)
             self._is_in_sync = False
-        if task.blockage and task.blockage.question.task_id == task.last.task_id:
-            self._start_if_unblocked(number, task.blockage)
+        if current.blockage and current.blockage.question.task_id == current.task.task_id:
+            self._start_if_unblocked(number, current.blockage)
 
-    def _follow(self, issue: Issue, task: UserTask) -> None:
+    def _follow(self, issue: Issue, task: IssueTask) -> None:
         """Pass on new text. An issue costs requests only after it or its task has changed."""
         cached = self._cache[issue.number]
-        last = task.last
-        version = (issue, last.task_id, last.wait_reason, task.status in UNFINISHED)
+        last = task.current.task
+        change = task.current.change
+        version = (issue, last.task_id, last.wait_reason, change.phase, change.round, task.has_ended)
         if version != cached.compared:
             cached.compared = version
             cached.reads = 0
@@ -236,37 +225,35 @@ class IssueSource:
             cached.reads += 1
             cached.must_wake = True
         if cached.must_wake:
-            cached.must_wake = not relay.wake_landings(self._store, latest_id(task), cached.announced)
+            cached.must_wake = not relay.wake_landings(self._store, last.task_id, cached.announced)
 
-    def _relay(self, issue: Issue, task: UserTask) -> None:
+    def _relay(self, issue: Issue, task: IssueTask) -> None:
         """Give an issue's new text to its task. If that has ended, say so on the issue."""
         forge = self._forge
         store = self._store
         comments = forge.comments(issue.number)
-        if task.status in UNFINISHED:
-            self._cache[issue.number].is_edit_ignored = not relay.update_task_text(
-                forge, store, issue, comments, task
-            )
-        relay.relay(forge, store, issue, comments, latest_id(task), self._settings.trusted)
-        if task.status in UNFINISHED or texts.own_comments(
-            forge, comments, conversation.TOPIC_KEY, task.last.task_id
-        ):
+        task_id = task.current.task.task_id
+        if not task.has_ended:
+            is_applied = relay.update_task_text(forge, store, issue, comments, task_id)
+            self._cache[issue.number].is_edit_ignored = not is_applied
+        relay.relay(forge, store, issue, comments, task_id, self._settings.trusted)
+        if not task.has_ended or texts.own_comments(forge, comments, conversation.TOPIC_KEY, task_id):
             return  # the conversation about a failure responds itself
-        if status_comment.final_landing(store, task):
+        if status_comment.last_landed(store, task):
             why = "the work has landed. If they ask for a change, open a new issue."
         else:
             why = "the task has stopped. The status above says how to continue, and the agent then gets them."
-        if relay.refuse_unread(forge, store, issue, comments, latest_id(task), why):
+        if relay.refuse_unread(forge, store, issue, comments, task_id, why):
             self._warn(issue.number, "its task has ended without the latest comments")
 
-    def _was_reopened(self, number: int, landing: TaskView) -> bool:
-        """Return True if issue `number` was reopened after its work was merged by the task `landing`."""
+    def _was_reopened(self, number: int, landed: StoredChange) -> bool:
+        """Return True if issue `number` was reopened after the work of `landed` was merged."""
         reopened_at = self._forge.reopened_at(number)
         if reopened_at is None:
             return False
-        link = link_of(self._store, landing)
+        link = link_of(self._store.code_change(landed.task.task_id))
         merged_at = self._forge.pull_request(link.number).merged_at if link else None
-        return instant_us(reopened_at) >= instant_us(merged_at or landing.updated_at)
+        return instant_us(reopened_at) >= instant_us(merged_at or landed.task.updated_at)
 
     def _start_if_unblocked(self, number: int, blockage: blocked.Blockage) -> None:
         """Start a task that is blocked by failed dependencies, if their issues are now closed.
@@ -275,11 +262,9 @@ class IssueSource:
         must be closed, except those that were accepted without changes.
         """
         needed = self._store.task(blockage.question.task_id).depends_on
-        dependencies = (resolution.resolve(self._store, task_id) for task_id in needed)
+        dependencies = filter(None, (find_change(self._store, task_id) for task_id in needed))
         origins = [
-            origin_in(each.task.brief)
-            for each in dependencies
-            if each and each.task and each.state is not resolution.State.DONE
+            origin_in(each.task.brief) for each in dependencies if each.change.ending is not Ending.UNCHANGED
         ]
         if any(each and each.number in self.listed for each in origins):
             return
@@ -296,13 +281,13 @@ class IssueSource:
         task = self._active.get(number)
         is_closed = issue is None or not issue.is_open
         return not (
-            task and task.status in UNFINISHED and self._may_have_landed(number, task, is_closed=is_closed)
+            task and not task.has_ended and self._may_have_landed(number, task, is_closed=is_closed)
         )
 
     def _confirmation_question(self, withdrawn: dict[int, Issue | None]) -> str:
         """Return a question for a person if so many issues were withdrawn that it may be a mistake."""
         tasks = {number: self._active[number] for number in withdrawn if number in self._active}
-        count = sum(task.status in UNFINISHED for task in tasks.values())
+        count = sum(not task.has_ended for task in tasks.values())
         is_unlabelled = any(issue and issue.is_open for number, issue in withdrawn.items() if number in tasks)
         if is_unlabelled and not self.listed and not self._forge.has_label(self._label):
             problem = f"The label {self._label!r} no longer exists"
@@ -319,42 +304,40 @@ class IssueSource:
             " their pull requests."
         )
 
-    def _withdraw(self, number: int, issue: Issue | None, task: UserTask | None) -> None:
+    def _withdraw(self, number: int, issue: Issue | None, task: IssueTask | None) -> None:
         """Cancel the task of an issue that was closed or lost its label, and post the final status."""
         reported = self._cache[number].reported
         is_closed = issue is None or not issue.is_open
         reason = "was closed" if is_closed else "lost its label"
         status = f"Stopped, because the issue {reason}."
-        if task and task.status in UNFINISHED:
-            self._tasks.cancel(latest_id(task))
-            after = resolution.resolve(self._store, latest_id(task))
-            if after and after.state is not resolution.State.FAILED:
+        if task and not task.has_ended:
+            if not self._tasks.withdraw(task):
                 return  # it finished first, which the next poll reports
-            self._say(f"cancelled: {id_of(task)}: issue #{number} {reason}")
-        elif task and status_comment.final_landing(self._store, task):
+            self._say(f"cancelled: {task.task_id}: issue #{number} {reason}")
+        elif task and status_comment.last_landed(self._store, task):
             status = status_comment.describe(self._store, task)
             if issue:
                 self._relay(issue, task)
-        elif task:
-            self._tasks.cancel(latest_id(task))  # its subtasks may still be landing
+        elif task and task.current.task.state == "dead":
+            self._tasks.withdraw(task)  # its failure no longer needs anyone
         if issue and (task or reported):
-            task_id = id_of(task) if task else reported.task_id if reported else None
+            task_id = task.task_id if task else reported.task_id if reported else None
             self._report(number, status_comment.Report(status, task_id, has_ended=True))
         if task:
             self._tasks.mark(task, has_ended=True)
         del self._cache[number]
 
-    def _may_have_landed(self, number: int, task: UserTask, *, is_closed: bool) -> bool:
+    def _may_have_landed(self, number: int, task: IssueTask, *, is_closed: bool) -> bool:
         """Return True if issue `number` may have been closed by merging `task`'s branch.
 
         Closing an issue normally cancels its task. But a merge can close the issue before the store has
         recorded that merge, and then the task must be left to finish.
         """
-        if link := link_of(self._store, self._store.task(task.last.task_id)):
+        if link := link_of(self._store.code_change(task.current.task.task_id)):
             return self._forge.pull_request(link.number).state == "merged"
         cached = self._cache[number]
-        is_pushing = task.last.kind == team_tasks.KIND and task.last.state == "leased"
-        # The merge task gets one poll to record its merge: the next call sets this to False again.
+        is_pushing = task.current.change.phase is Phase.LANDING and task.current.task.state == "leased"
+        # The merge worker gets one poll to record its merge: the next call sets this to False again.
         cached.may_have_landed = is_closed and is_pushing and not cached.may_have_landed
         return cached.may_have_landed
 

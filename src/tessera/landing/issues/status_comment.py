@@ -4,7 +4,7 @@ The comment may be public, so whatever it quotes is short and redacted. Question
 comments, from `conversation`.
 
 The *forge* is the service that hosts the issue, such as GitHub. Work *lands* when it is merged into the
-target branch, which a separate merge task does after the agent has finished.
+target branch.
 """
 
 from __future__ import annotations
@@ -16,10 +16,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from tessera.changes import acceptance, problems
-from tessera.changes.chains import Status
+from tessera.changes.change import Ending, Phase
+from tessera.changes.lookups import find_change
+from tessera.changes.models import StoredChange
+from tessera.changes.state import Status
 from tessera.changes.stored import waiting_text
-from tessera.landing.dependencies.task_status import UserTask
-from tessera.landing.lifecycle import resolution, team_tasks
+from tessera.landing.issues.issue_tasks import IssueTask
+from tessera.landing.lifecycle import delivery
 from tessera.landing.lifecycle.origin import origin_in
 from tessera.landing.lifecycle.pull_request_state import link_of
 from tessera.landing.pull_requests import texts
@@ -75,34 +78,37 @@ def write(forge: Forge, number: int, report: Report) -> None:
             forge.delete_comment(duplicate.id)
 
 
-def final_landing(store: Tessera, task: UserTask) -> resolution.Dependency | None:
-    """Return the state of `task` if it has landed, or of its last subtask if the subtasks did the work."""
-    is_done = task.status in (Status.LANDED, Status.UNCHANGED)
-    newest = resolution.resolve(store, task.task_ids[-1]) if is_done else None
-    return resolution.final_landing(store, newest) if newest else None
+def last_landed(store: Tessera, task: IssueTask) -> StoredChange | None:
+    """Return the change with the last commit of a delivered task: its own, a follow-up or a subtask."""
+    if task.current.task.state != "done":
+        return None
+    landed = [each for each in task.changes if each.change.ending is Ending.LANDED]
+    if not landed:
+        subtasks = list(delivery.subtasks(store, task.current.task))
+        if all(each.task.state == "done" for each in subtasks):
+            landed = [each for each in subtasks if each.change.ending is Ending.LANDED]
+    return max(landed, key=lambda each: each.task.updated_at, default=None)
 
 
-def describe(store: Tessera, task: UserTask) -> str:
+def describe(store: Tessera, issue_task: IssueTask) -> str:
     """Return the status of a task in a sentence or two."""
-    current = task.last
-    is_merge_task = current.kind == team_tasks.KIND
-    original_id = team_tasks.original_id(task.task_ids[0])
-    logs = f"`tessera logs {original_id}`"
-    last_landed = final_landing(store, task)
-    if outcome := task.landed or (last_landed.landed if last_landed else None):
+    task = issue_task.current
+    current = task.task
+    logs = f"`tessera logs {task.change_id}`"
+    final = last_landed(store, issue_task)
+    if final and (outcome := final.change.landed):
         where = "" if outcome.pushed_to else ", which has not been pushed"
         through = f", through {outcome.pull_request}" if outcome.pull_request else ""
         return f"Landed in `{outcome.into}` as {outcome.landed}{through}{where}."
-    link = link_of(store, store.task(current.task_id))
+    link = link_of(task.stored)
     on_url = f" on {link.url}" if link else ""
     match task.status:
-        case Status.LANDED | Status.UNCHANGED:
+        case Status.LANDED | Status.UNCHANGED | Status.KEPT:
             return f"The agent finished without changes. {logs} shows its answer. {RESTART}"
         case Status.CANCELLED | Status.DISMISSED:
             return f"The task was {task.status}. {RESTART}"
         case Status.FAILED:
-            # Unlike `original_id`, `task.own_id` names the newest retry if the original has failed.
-            return f"The task failed{on_url}. {logs} shows why. `tessera retry {task.own_id}` tries again."
+            return f"The task failed{on_url}. {logs} shows why. `tessera retry {task.change_id}` tries again."
         case Status.REJECTED:
             reopen = "To continue, reopen the pull request. " if link else ""
             return f"This work will not land:\n\n{texts.quotation(task.reason)}\n\n{reopen}{RESTART}"
@@ -122,9 +128,9 @@ def describe(store: Tessera, task: UserTask) -> str:
         return f"Waiting for an answer{on_url}."
     if link and link.waiting_for:
         return f"The pull request {link.url} is {waiting_text(link.waiting_for, link.detail)}."
-    if is_merge_task:
+    if task.change.phase is Phase.LANDING:
         return "The agent has finished, and its work is being checked."
-    if awaited := _awaited_by(store, current.task_id):
+    if awaited := _awaited_by(store, current.depends_on):
         return waiting_for(awaited)
     return "An agent is working on this." if current.attempts or len(task.task_ids) > 1 else QUEUED
 
@@ -134,19 +140,11 @@ def waiting_for(issues: Sequence[str]) -> str:
     return f"Waiting for {', '.join(issues)}."
 
 
-def _awaited_by(store: Tessera, task_id: str) -> list[str]:
-    """Return the issues that a task is still waiting for, such as `["#12"]`."""
-    dependencies = (resolution.resolve(store, needed_id) for needed_id in store.task(task_id).depends_on)
-    pending = (
-        dependency
-        for dependency in dependencies
-        if dependency and dependency.state in (resolution.State.UNFINISHED, resolution.State.LANDING)
-    )
-    return [
-        f"#{origin.number}"
-        for dependency in pending
-        if dependency.task and (origin := origin_in(dependency.task.brief))
-    ]
+def _awaited_by(store: Tessera, depends_on: Sequence[str]) -> list[str]:
+    """Return the issues that a task with these dependencies is still waiting for, such as `["#12"]`."""
+    dependencies = (find_change(store, needed_id) for needed_id in depends_on)
+    origins = (origin_in(each.task.brief) for each in dependencies if each and not each.has_ended)
+    return [f"#{origin.number}" for origin in origins if origin]
 
 
 def _own(forge: Forge, comments: Sequence[Comment]) -> list[Comment]:

@@ -3,8 +3,7 @@
 Each is a message like those of `tessera tell`. Its subject names the comment and its version, so one write
 both delivers a comment and records that.
 
-A *round* is one pass of an agent over the task. Its checkpoint lists the messages that the agent has read, in
-`heard`.
+The agent's checkpoint of each round lists the messages that it has read, in `heard`.
 """
 
 from __future__ import annotations
@@ -12,11 +11,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from tessera.changes.models import Round, StoredChange
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_pages
-from tessera.landing.lifecycle import agent_checkpoint, team_tasks
+from tessera.landing.lifecycle import agent_checkpoint
 from tessera.library import Tessera
-from tessera.queue.models import Note, TaskView
+from tessera.queue.models import Note
 from tessera.worker import Failed
 
 SUBJECT_PREFIX: Final = "issue:"
@@ -39,20 +39,21 @@ def is_from_issue(note: Note) -> bool:
     return (note.subject or "").startswith(SUBJECT_PREFIX)
 
 
-def received(store: Tessera, task: TaskView) -> list[Note]:
-    """Return the messages from the issue to `task` and its earlier rounds."""
-    task_ids = (each.task_id for each in team_tasks.lineage_of(store, task))
-    return list(filter(is_from_issue, all_messages(store, task_ids)))
+def received(store: Tessera, found: StoredChange) -> list[Note]:
+    """Return the messages from the issue to a change."""
+    return list(filter(is_from_issue, all_messages(store, found.task_ids)))
 
 
-def unread(store: Tessera, task: TaskView) -> list[Note]:
+def unread(store: Tessera, found: StoredChange) -> list[Note]:
     """Return the messages from the issue with which no round has finished."""
-    return [note for note, reader in _first_readers(store, task) if reader is None]
+    heard = _heard_in(found.rounds)
+    return [note for note in received(store, found) if note.note_id not in heard]
 
 
-def first_read_by(store: Tessera, task: TaskView) -> list[Note]:
-    """Return the messages from the issue that were new in the finished round `task`."""
-    return [note for note, reader in _first_readers(store, task) if reader == task.task_id]
+def newly_read(store: Tessera, found: StoredChange) -> list[Note]:
+    """Return the messages from the issue that were new in the last round."""
+    new = _heard_in(found.rounds) - _heard_in(found.rounds[:-1])
+    return [note for note in received(store, found) if note.note_id in new] if new else []
 
 
 def endless_dialogue() -> Failed:
@@ -61,15 +62,7 @@ def endless_dialogue() -> Failed:
     return Failed(f"{problem}. Retry it to continue", retry=False)
 
 
-def _first_readers(store: Tessera, task: TaskView) -> list[tuple[Note, str | None]]:
-    """Return each message from the issue, with the id of the first finished round that read it, or None."""
-    notes = received(store, task)
-    if not notes:
-        return []
-    readers: dict[str, str] = {}
-    for round_task in reversed(team_tasks.lineage_of(store, task)):
-        if round_task.state == "done" and (
-            saved := agent_checkpoint.read(store.handover(round_task.task_id).checkpoint)
-        ):
-            readers |= dict.fromkeys(saved.heard, round_task.task_id)
-    return [(note, readers.get(note.note_id)) for note in notes]
+def _heard_in(rounds: Iterable[Round]) -> set[str]:
+    """Return the ids of the messages that the agent had read when it submitted these rounds."""
+    checkpoints = (agent_checkpoint.read(each.agent) for each in rounds if each.output is not None)
+    return {note_id for saved in checkpoints if saved for note_id in saved.heard}

@@ -15,19 +15,18 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from tessera.changes.lookups import steps_of
-from tessera.changes.names import original_id
+from tessera.changes.lookups import find_change
+from tessera.changes.models import StoredChange
 from tessera.core.documents import lenient
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
-from tessera.landing.lifecycle.team_tasks import attempts_of
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
 from tessera.queue.state.removed_tasks import was_removed
 from tessera.repository.forges.model import Issue
 
 ORIGIN: Final = "forge_issue"  # the key of `Origin` in a brief
-_ISSUE_TASK: Final = re.compile(r"(.+-issue-\d+)(?:\.(\d+))?")
+_OLD_GENERATIONS: Final = range(1, 1_000)
 
 
 class Origin(Struct, frozen=True):
@@ -36,6 +35,7 @@ class Origin(Struct, frozen=True):
     repository: str  # OWNER/NAME
     number: int
     url: str
+    generation: int = 0  # 1 in the issue's first task; releases up to 0.9 did not store it
 
 
 def origin_in(brief: Any) -> Origin | None:
@@ -47,7 +47,6 @@ def issue_of(store: Tessera, task: TaskView, repository: str) -> tuple[int, str]
     """Return the issue in `repository` that a task or subtask works on: its number, and its own task's id."""
     with suppress(NotFound, Forbidden, ScopeDenied):
         while not (source := origin_in(task.brief)):
-            task = store.task(attempts_of(task)[0])
             if task.parent_id is None:
                 return None
             task = store.task(task.parent_id)
@@ -61,20 +60,36 @@ def is_wanted(issue: Issue, label: str) -> bool:
     return issue.is_open and label.casefold() in map(str.casefold, issue.labels)
 
 
-def generation_of(task_id: str) -> tuple[str, int] | None:
-    """Split the id `shop-issue-7.2` into `("shop-issue-7", 2)`. Return None unless it is an issue's."""
-    match = _ISSUE_TASK.fullmatch(original_id(task_id))
-    return (match[1], int(match[2] or 1)) if match else None
+def task_id_for(repository: str, number: int, generation: int) -> str:
+    """Return the id of an issue's task: `NAME-issue-7` at first, then `NAME-issue-7.2`, and so on."""
+    name = re.sub(r"[^a-z0-9]+", "-", repository.rpartition("/")[2].lower()).strip("-")
+    return f"{name[:60] or 'repository'}-issue-{number}" + (f".{generation}" if generation > 1 else "")
+
+
+def generation_of(source: Origin, change_id: str) -> int | None:
+    """Return which of its issue's tasks a change is, from 1. Return None if it is only a copy of one."""
+    for generation in [source.generation] if source.generation else _OLD_GENERATIONS:
+        if task_id_for(source.repository, source.number, generation) == change_id:
+            return generation
+    return None
+
+
+def with_predecessors(store: Tessera, found: StoredChange) -> list[StoredChange]:
+    """Return the changes that a change follows up, oldest first, and then that change."""
+    earlier = find_change(store, found.change.follows) if found.change.follows else None
+    return [*with_predecessors(store, earlier), found] if earlier else [found]
 
 
 def replacement_of(store: Tessera, task_id: str) -> str | None:
-    """Return the id of the next task of the same issue, or None. `task_id` may be any of a task's ids."""
-    steps = steps_of(lambda step_id, follow: store.task(step_id, follow=follow), task_id)
-    is_from_issue = any(origin_in(step.task.brief) for step in steps)
-    if not is_from_issue or (name_and_generation := generation_of(steps[0].task.task_id)) is None:
+    """Return the id of the next task of the same issue, or None. `task_id` may be any of a change's ids."""
+    found = find_change(store, task_id)
+    source = origin_in(found.task.brief) if found else None
+    if found is None or source is None:
         return None
-    name, generation = name_and_generation
-    next_id = f"{name}.{generation + 1}"
+    generation = generation_of(source, with_predecessors(store, found)[0].change.change_id)
+    if generation is None:
+        return None
+    next_id = task_id_for(source.repository, source.number, generation + 1)
     try:
         return store.task(next_id).task_id
     except NotFound as error:
@@ -84,8 +99,8 @@ def replacement_of(store: Tessera, task_id: str) -> str | None:
 def withdrawn_at(store: Tessera, task_ids: Iterable[str]) -> str | None:
     """Return when the issue of a task was withdrawn, or None if it never was or has been restored.
 
-    `task_ids` are the ids of the task's rounds. A round that began later was started by a person, and
-    continues regardless of the issue.
+    `task_ids` are the ids of the task, its retries and its follow-ups. One that was added later was started
+    by a person, and continues regardless of the issue.
     """
     marks = []
     for task_id in task_ids:

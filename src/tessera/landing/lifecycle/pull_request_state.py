@@ -1,25 +1,22 @@
 """Save and load the progress of a pull request.
 
-The progress is stored in the checkpoint of the task that merges the pull request.
-
-That task is called a *landing*. If the work goes back to an agent for another *round*, a new landing follows,
-and the `Record` of the pull request reaches it through the input of the agent's task.
+The progress is stored in the merge worker's checkpoint. If the work goes back to an agent, the change keeps
+the `Record` of the pull request for the next round.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from tessera.changes.change import Phase
+from tessera.changes.lookups import all_changes
+from tessera.changes.models import StoredChange
 from tessera.changes.stored import Awaited, Publication, Record, waiting_text
 from tessera.core.documents import lenient
-from tessera.core.errors import NotFound
-from tessera.landing.lifecycle import checkpoint, resolution, team_tasks
-from tessera.landing.lifecycle.team_tasks import tasks_in
-from tessera.landing.lifecycle.work import returned_in
+from tessera.landing.lifecycle import checkpoint
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
 
@@ -52,7 +49,7 @@ class Link(msgspec.Struct, frozen=True):
 class State(Publication, omit_defaults=True):
     """Tessera's saved progress on one pull request. Times are in microseconds, by the store's clock."""
 
-    is_pushed: bool = False  # the branch has this landing's work, or needs nothing of it
+    is_pushed: bool = False  # the branch has this round's work, or needs nothing of it
     is_shown: bool = False  # the pull request was still open when it had that work
     is_unchanged: bool = False  # the agent has changed nothing, and no person has reacted yet
     fingerprint: str = ""  # of the activity that was last acted on
@@ -102,47 +99,44 @@ def read(saved: Any) -> State | None:
     return lenient.convert(saved, State, key=KEY)
 
 
-def inherited(task: TaskView) -> Record | None:
-    """Return the pull request details that were passed to `task` in its input, or None.
+def of_change(found: StoredChange) -> State | None:
+    """Return the state of a change's pull request in the current round, or None if there is none yet."""
+    if found.change.phase is not Phase.LANDING:
+        return None
+    return read(found.checkpoint) or (read(found.rounds[-1].landing) if found.rounds else None)
 
-    Only a follow-up task that fixes an existing pull request has them.
-    """
-    returned = returned_in(task.brief)
+
+def record_of(found: StoredChange) -> Record | None:
+    """Return the details of a change's current pull request, or None."""
+    if state := of_change(found):
+        return state.record
+    returned = found.change.returned
     return returned.pull_request if returned else None
 
 
-def with_history(store: Tessera, landing: TaskView) -> State | None:
-    """Return a merge task's state as another round needs it: with what earlier rounds have handled."""
-    if state := read(store.handover(landing.task_id).checkpoint):
-        state.update(has_requests=state.is_unchanged and state.record.has_requests)
-        with suppress(NotFound):
-            if earlier := inherited(store.task(landing.brief["task"])):
-                state.update(handled=(*earlier.handled, *state.record.handled), sources=earlier.sources)
-    return state
+def all_states(found: StoredChange) -> list[State]:
+    """Return the pull request state of each of a change's rounds that has one, oldest first."""
+    states = (*(read(each.landing) for each in found.rounds), of_change(found))
+    return [state for state in states if state]
 
 
-def link_of(store: Tessera, task: TaskView) -> Link | None:
-    """Return the number, URL and status of `task`'s pull request, or None if it has none.
-
-    `task` may be the original task, a requeue, a follow-up task or a merge task.
-    """
-    latest = resolution.resolve(store, task.brief["task"] if task.kind == team_tasks.KIND else task.task_id)
-    if latest is None or latest.task is None or latest.deciding is None:
-        return None
-    state = read(store.handover(latest.landing.task_id).checkpoint) if latest.landing else None
-    record = state.record if state else inherited(latest.task)
+def link_of(found: StoredChange) -> Link | None:
+    """Return the number, URL and status of a change's pull request, or None if it has none."""
+    record = record_of(found)
     if record is None or record.number is None:
         return None
-    if latest.deciding.state in ("done", "dead", "cancelled"):
+    if found.has_ended:
         return Link(record.number, record.url, None)
-    if latest.deciding.wait_reason == "input":  # for example, the new commit needs a person's review first
+    if found.task.wait_reason == "input":  # for example, the new commit needs a person's review first
         return Link(record.number, record.url, Awaited.ANSWER)
+    state = of_change(found)
     return state.link if state and state.waiting_for else Link(record.number, record.url, Awaited.AGENT)
 
 
-def waiting(store: Tessera, landings: str) -> Iterator[tuple[TaskView, State]]:
-    """Yield each merge task in the queue `landings` that is waiting on the forge, with its state."""
-    for task in tasks_in(store, landings, "ready"):
-        state = read(store.handover(task.task_id).checkpoint) if task.not_before else None
+def waiting(store: Tessera, queue: str) -> Iterator[tuple[TaskView, State]]:
+    """Yield the task of each change in `queue` that is waiting on the forge, with its state."""
+    for found in all_changes(store, queue, phase=Phase.LANDING, unfinished=True):
+        is_delayed = found.task.state == "ready" and found.task.not_before
+        state = read(found.checkpoint) if is_delayed else None
         if state and state.waiting_for:
-            yield task, state
+            yield found.task, state

@@ -19,7 +19,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import visible
 from tessera.landing.gates import findings
-from tessera.landing.lifecycle import other_clones, resolution
+from tessera.landing.lifecycle import other_clones
 from tessera.landing.lifecycle.commit_message import with_trailers
 from tessera.landing.lifecycle.outcomes import Held, NeedsChanges, Outcome
 from tessera.landing.merging import branch_check, check_gaps, gating

@@ -1,8 +1,7 @@
 """Merge a pull request, and clean up once it has been merged.
 
-A `Visit` is one run of the task that merges the pull request, and `visit.state` is saved between runs. `seen`
-is the activity on which the decision to merge was based. If that changes before the merge, the task returns
-`Postponed` and decides again. The *forge* is the hosting service, such as GitHub.
+`seen` is the activity on which the decision to merge was based. If that changes before the merge, the visit
+returns `Postponed`, and the next one decides again. The *forge* is the hosting service, such as GitHub.
 """
 
 from __future__ import annotations
@@ -12,7 +11,6 @@ import threading
 from typing import Final
 
 from tessera.changes.git_history.presence import SOURCE_TRAILER
-from tessera.changes.names import original_id
 from tessera.changes.problems import Kind
 from tessera.changes.stored import Awaited, Checked, Landed, Refused
 from tessera.core.limits import SECOND_US
@@ -196,7 +194,7 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
             Kind.REMOTE,
             f"{url} was merged as {commit[:12]}, but {repository.target} on {repository.remote.label} lacks"
             " that commit. Push the commit to that branch again. If it was removed on purpose, cancel this"
-            f" task: tessera tasks cancel {original_id(visit.candidate.task.task_id)} --reason removed",
+            f" task: tessera tasks cancel {visit.context.lease.task_id} --reason removed",
         )
     reviews = forge.reviews(pull_request.number)
     _report_unread(visit, pull_request, reviews)
@@ -208,10 +206,7 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
         or visit.state.is_shown
         or not repository.obtain(work.commit)  # it has landed, and its ref is gone
         or visit.branches.has_all_of(tip, work.commit, visit.earlier.head)
-        or (
-            visit.is_resumed
-            and provenance.landed_as(git, work.commit, visit.earlier.head or tip, *work.bases)
-        )
+        or work.commit in visit.earlier.sources  # it is from an earlier round, and was pushed then
     )
     if not is_complete:
         _keep_later_work(visit, pull_request)
@@ -265,7 +260,7 @@ def _keep_later_work(visit: Visit, pull_request: PullRequest) -> None:
         "This was merged while the agent was working on feedback. Its later changes are not merged."
         f" They are on the local branch `{branch}` ({commit}), in the clone that runs Tessera."
     )
-    texts.comment_once(visit.forge, pull_request.number, "later", candidate.task.task_id, text)
+    texts.comment_once(visit.forge, pull_request.number, "later", visit.round_key, text)
     visit.services.say(
         f"warning: {candidate.title}: {pull_request.url} was merged without the agent's later changes."
         f" They are on the branch {branch}"

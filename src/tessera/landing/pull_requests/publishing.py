@@ -1,8 +1,7 @@
 """Push an agent's work to its pull request's branch, and keep the description up to date.
 
-A `Visit` is one run of the task that merges the pull request. Feedback gives the agent another *round*, and
-`visit.earlier` then has the pull request's details from before that round. `candidate.reply` is set if the
-agent has only replied, and changed nothing.
+After feedback, `visit.earlier` has the pull request's details from before the agent's latest round.
+`candidate.reply` is set if the agent has only replied, and changed nothing.
 """
 
 from __future__ import annotations
@@ -46,11 +45,8 @@ def push(visit: Visit) -> Outcome | None:
     if outcome is None:
         visit.state.is_pushed = True
         visit.save()
-    elif isinstance(outcome, NeedsChanges):
-        if not team_tasks.is_held(visit.context):
-            return Postponed()  # a cancelled landing must not start an agent
-        if record.head is not None:
-            return msgspec.structs.replace(outcome, pull_request=visit.record_for_agent())
+    elif isinstance(outcome, NeedsChanges) and record.head is not None:
+        return msgspec.structs.replace(outcome, pull_request=visit.record_for_agent())
     elif isinstance(outcome, Refused):
         return close(visit, outcome)
     return outcome
@@ -64,18 +60,17 @@ def close(
     """Close the task's pull request, if any, with the comment `text`. Return `refused` unchanged."""
     number = visit.state.record.number
     if number is not None:
-        texts.comment_once(visit.forge, number, "refused", visit.candidate.task.task_id, text)
+        texts.comment_once(visit.forge, number, "refused", visit.round_key, text)
         visit.forge.close_pull_request(number)
     return refused
 
 
 def withdraw(visit: Visit) -> Outcome:
     """Ask a person about a round that has undone all of the task's changes, then close the pull request."""
-    candidate = visit.candidate
-    decision = delivery.decide(visit.context, candidate.task, candidate.title, candidate.output)
+    decision = delivery.decide(visit.candidate)
     if isinstance(decision, Accepted) and (number := visit.state.record.number) is not None:
         text = "The task was accepted without changes, so this pull request is no longer needed."
-        texts.comment_once(visit.forge, number, "accepted", candidate.task.task_id, text)
+        texts.comment_once(visit.forge, number, "accepted", visit.round_key, text)
         visit.forge.close_pull_request(number)
     return close(visit, decision) if isinstance(decision, Refused) else decision
 
@@ -111,8 +106,7 @@ def _push(visit: Visit) -> Outcome | None:
     if not isinstance(commit, str):
         return commit
     if commit == head:
-        if not visit.is_resumed:
-            visit.state.is_unchanged = True
+        visit.state.is_unchanged = True
         return None
     if commit == tip:
         return (
@@ -162,7 +156,7 @@ def report_round(visit: Visit, seen: Activity) -> None:
     record = visit.earlier
     is_unapproved = state.record.is_unapproved or (state.record.follows_approval and not state.is_unchanged)
     state.update(follows_approval=False, is_unapproved=is_unapproved)
-    if record is None or visit.is_resumed or not (record.purpose or record.has_requests):
+    if record is None or not (record.purpose or record.has_requests):
         return
     reply = texts.inert(summary_of(visit.candidate.answer))
     if not state.is_unchanged:
@@ -171,9 +165,8 @@ def report_round(visit: Visit, seen: Activity) -> None:
         reply += f"\n\n_Nothing has changed. {_HOW_TO_MERGE}_"
     elif visit.services.rules.merge and is_unapproved:
         reply += f"\n\n_This has changed since its approval. {_HOW_TO_MERGE}_"
-    task_id = visit.candidate.task.task_id
     texts.comment_once(
-        visit.forge, number, "reply", task_id, reply.strip() or "The agent has changed nothing."
+        visit.forge, number, "reply", visit.round_key, reply.strip() or "The agent has changed nothing."
     )
     if state.is_unchanged:
         approved = activity.approving_reviews(visit.forge, seen.reviews, seen.pull_request.head)
@@ -216,10 +209,9 @@ def _section(visit: Visit) -> str:
     trailers = trailers_of(message)
     summary = (message.rpartition("\n\n")[0] if trailers else message).partition("\n")[2].strip()
     costs = []
-    for task in team_tasks.lineage_of(store, candidate.task):
-        for task_id in (task.task_id, team_tasks.landing_id(task.task_id)):  # a landing pays for the reviewer
-            with suppress(TesseraError):
-                costs.append(used_by(store, task_id))
+    for task_id in candidate.task_ids:
+        with suppress(TesseraError):
+            costs.append(used_by(store, task_id))
     facts = [f"{key}: {value}" for key, value in trailers]
     if usd := sum(each.usd for each in costs):
         facts.append(total_text(f"Cost: ${amount_text(usd)}", sum(each.unpriced for each in costs)))

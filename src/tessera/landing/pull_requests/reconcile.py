@@ -2,7 +2,7 @@
 
 `next_action` is a pure function of the task, the issue, the pull request, its CI and the branch's rules. It
 does not know who changed them or in which order, so a reopening, an edit or a merge by hand is no special
-case. A merge task calls it on each visit, and the poller calls it for tasks that have stopped.
+case. The merge worker calls it on each visit, and the poller calls it for tasks that have stopped.
 
 `Situation` and `Progress` are the input, and `Action` is the result. The *target* is the branch into which
 the pull request would be merged. A *round* is one pass of an agent over the feedback, and their number is

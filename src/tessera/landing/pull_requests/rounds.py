@@ -1,8 +1,7 @@
 """Observe the feedback on a pull request, and pass it on to an agent or a person.
 
-A *round* is one pass of an agent over that feedback. A `Visit` is one run of the task that merges the pull
-request. `visit.handled` has a key for each comment, answer and problem that was already acted on. The key of
-a problem ends with the commit's id, so a new commit makes the problem count again.
+`visit.handled` has a key for each comment, answer and problem that was already acted on. The key of a problem
+ends with the commit's id, so a new commit makes the problem count again.
 
 A CI job that also fails on the target branch is not the agent's fault, so the pull request waits instead of
 being sent back. Once the target branch is repaired, it is merged into the pull request, and CI runs again.
@@ -17,13 +16,12 @@ from collections.abc import Callable, Sequence
 from functools import cache, partial
 from typing import Final
 
-from tessera.changes.names import Cause
+from tessera.changes.change import Cause
 from tessera.changes.stored import Awaited
 from tessera.core.limits import SECOND_US
 from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.commit_message import RESOLVES_CONFLICTS
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed
-from tessera.landing.lifecycle.work import returned_in
 from tessera.landing.pull_requests import ci, texts
 from tessera.landing.pull_requests.activity import (
     ADDRESSES_COMMENTS,
@@ -140,7 +138,7 @@ class Round:
         if self._comment_count:
             details.append(HOW_TO_REPLY)
         if not details:
-            returned = returned_in(visit.candidate.task.brief)
+            returned = visit.candidate.change.returned
             details = [
                 "A person wants you to try again.",
                 returned.why.partition("\n\n")[2] if returned else "",
@@ -152,8 +150,6 @@ class Round:
                 " to `trusted` under `[forge]`."
             )
             texts.comment_once(visit.forge, self._pull_request.number, "withheld", str(reply.id), text)
-        if not team_tasks.is_held(visit.context):
-            return Postponed()  # a cancelled landing must not start an agent
         self._state.update(
             has_requests=bool(self._objections) or self._has_only_replied,
             follows_approval=bool(self._feedback.approving),
@@ -188,7 +184,7 @@ class Round:
         )
         count = min(self._comment_count, NOTICES_MAX)
         oldest = "".join(self._unread[:1])  # distinguishes new comments from waived ones
-        subject = f"{visit.candidate.task.task_id} {keys} {count}{oldest}"
+        subject = f"{visit.round_key} {keys} {count}{oldest}"
         texts.comment_once(visit.forge, pull_request.number, "handover", subject, notice)
         if self._question is None:
             state.asked_about = keys

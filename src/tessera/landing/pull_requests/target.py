@@ -1,9 +1,9 @@
 """Merge a task's branch by opening a pull request and following it until it is merged or closed.
 
-Each time the merge task runs, it observes the forge and performs the action that `reconcile` chooses. A crash
-or a lost response therefore neither repeats nor skips a step.
+Each time the merge worker claims the change, it observes the forge and performs the action that `reconcile`
+chooses. A crash or a lost response therefore neither repeats nor skips a step.
 
-One such run is a `Visit`. The *forge* is the hosting service, such as GitHub, and the `Candidate` is the
+One such claim is a `Visit`. The *forge* is the hosting service, such as GitHub, and the `Candidate` is the
 agent's finished branch.
 """
 
@@ -20,12 +20,13 @@ from tessera.changes.stored import Awaited, Landed, Refused
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.landing.lifecycle import delivery, origin, team_tasks
+from tessera.landing.lifecycle.held_change import held
 from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed
 from tessera.landing.merging.approvals import hold_for_acceptance
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
 from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX, Stage
-from tessera.landing.pull_requests import activity, merging, publishing, rounds, texts
+from tessera.landing.pull_requests import activity, merging, publishing, rounds, stopped, texts
 from tessera.landing.pull_requests.branch import Branches, describe_conflicts
 from tessera.landing.pull_requests.ci import Problem
 from tessera.landing.pull_requests.reconcile import Action, Do, Situation, next_action
@@ -122,9 +123,9 @@ class PullRequestTarget:
         if delivery.is_empty(visit.candidate.output) and not visit.state.is_pushed:
             return publishing.withdraw(visit)
         if not visit.state.is_pushed and (
-            held := hold_for_acceptance(self._services.repository, visit.candidate)
+            hold := hold_for_acceptance(self._services.repository, visit.candidate)
         ):
-            return publishing.close(visit, held) if isinstance(held, Refused) else held
+            return publishing.close(visit, hold) if isinstance(hold, Refused) else hold
         is_unpublished = situation.pull_request is None and visit.state.record.head is None
         if is_unpublished and (unread := self._services.issue_comments.hold_early(visit.candidate)):
             return unread
@@ -218,16 +219,22 @@ def _observe(visit: Visit) -> Situation:
     task = visit.candidate.task
     pull_request = _find(visit)
     is_from_issue = origin.origin_in(task.brief) is not None
-    is_closed = pull_request is not None and pull_request.state == "closed"
-    comments = visit.forge.comments(pull_request.number) if pull_request and is_closed else []
     return Situation(
         task="running",
         target=visit.services.repository.target,
         pull_request=pull_request,
         replaced_by=origin.replacement_of(visit.context.store, task.task_id) if is_from_issue else None,
         is_issue_withdrawn=_is_issue_withdrawn(visit),
-        was_closed_for_cancellation=bool(_cancellations(visit, comments)),
+        was_closed_for_cancellation=_was_closed_for_cancellation(visit, pull_request),
     )
+
+
+def _was_closed_for_cancellation(visit: Visit, pull_request: PullRequest | None) -> bool:
+    """Return True if Tessera has closed the pull request, and it has not been reopened since."""
+    if pull_request is None or pull_request.state != "closed":
+        return False
+    keys = _cancellations(visit, visit.forge.comments(pull_request.number))
+    return bool(keys) and not stopped.resumed_from(visit.context.store, visit.candidate.task_ids, keys[-1])
 
 
 def _is_issue_withdrawn(visit: Visit) -> bool:
@@ -240,17 +247,17 @@ def _is_issue_withdrawn(visit: Visit) -> bool:
         if origin.is_wanted(visit.forge.issue(source.number), settings.label):
             return False
     store = visit.context.store
-    return not origin.withdrawn_at(store, (each.task_id for each in team_tasks.lineage_of(store, task)))
+    changes = origin.with_predecessors(store, held(visit.context))
+    return not origin.withdrawn_at(store, (task_id for each in changes for task_id in each.task_ids))
 
 
 def _find(visit: Visit) -> PullRequest | None:
     """Return the task's pull request, or None if it has none yet."""
     forge = visit.forge
     record = visit.state.record
-    lease = visit.context.lease
     if record.number is not None:
         return forge.pull_request(record.number)
-    if visit.is_first and visit.context.store.task(lease.task_id).requeued_from is None:
+    if visit.is_first and held(visit.context).task.requeued_from is None:
         return None  # the checkpoint is written before the first push
     if pull_request := forge.find_pull_request(record.branch, visit.services.repository.target):
         visit.state.update(number=pull_request.number, url=pull_request.url)
@@ -273,7 +280,7 @@ def _hold_for_review(visit: Visit, review: Stage, pull_request: PullRequest | No
     Return None if it has them all. Otherwise return `Postponed` or `NeedsApproval` while a review is pending,
     `NeedsChanges` if changes are needed, or `Refused` if the work was rejected.
 
-    The required approvals are re-evaluated each time the merge task runs, because the settings can change
+    The required approvals are re-evaluated on each visit, because the settings can change
     while a pull request is open. Verdicts are saved, so a reviewer is not asked twice.
     """
     state = visit.state
@@ -282,8 +289,6 @@ def _hold_for_review(visit: Visit, review: Stage, pull_request: PullRequest | No
         return publishing.close(visit, outcome)
     if isinstance(outcome, NeedsChanges) and state.is_pushed:
         _read_head(visit)
-        if not team_tasks.is_held(visit.context):
-            return Postponed()  # a cancelled landing must not start an agent
         return msgspec.structs.replace(
             outcome, commit=state.record.head, pull_request=visit.record_for_agent()
         )

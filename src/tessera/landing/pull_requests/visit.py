@@ -1,10 +1,8 @@
 """The state and helpers for one visit to a pull request.
 
-The task that merges a pull request runs repeatedly until the pull request is merged or closed. Each run is
-called a visit.
-
-If feedback sends the work back to an agent, a new merge task (or *landing*) follows. It gets the pull
-request's details from the previous one as `Visit.earlier`.
+The merge worker claims a change repeatedly, until its pull request is merged or closed. Each claim is called
+a visit. After feedback has sent the work back to an agent, `Visit.earlier` has the pull request's details
+from the previous round.
 """
 
 from __future__ import annotations
@@ -18,13 +16,14 @@ from typing import Final, Protocol
 import msgspec
 
 from tessera.api.keys import is_admin
-from tessera.changes.names import Cause
+from tessera.changes.change import Cause
+from tessera.changes.names import derived_id
 from tessera.changes.stored import BRANCH_PREFIX, Awaited, Checked, Record
 from tessera.core.errors import NotFound
 from tessera.core.limits import SECOND_US
 from tessera.core.text.safe_text import shortened
 from tessera.core.timestamps import instant_us
-from tessera.landing.lifecycle import pull_request_state, team_tasks
+from tessera.landing.lifecycle import pull_request_state
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Postponed
 from tessera.landing.lifecycle.pull_request_state import State
 from tessera.landing.merging.candidate import Candidate
@@ -38,7 +37,7 @@ from tessera.repository.git.worktrees import name_of
 from tessera.repository.message_levels import Detail
 
 NAME_CHARS_MAX: Final = 60
-# If `watcher` can wake the merge task, its delay is only a fallback: the idle time, within these bounds.
+# If `watcher` can wake the task, its delay is only a fallback: the idle time, within these bounds.
 WATCHED_SECONDS_MIN: Final = 600.0
 WATCHED_SECONDS_MAX: Final = 6 * 3_600.0
 DETAIL_CHARS_MAX: Final = 400
@@ -85,17 +84,22 @@ class Visit:
         self.candidate = candidate
         self.context = candidate.context
         self.now_us = instant_us(self.context.lease.claimed_at)
-        self.earlier = pull_request_state.inherited(candidate.task)
+        self.earlier = candidate.pull_request
         saved = pull_request_state.load(self.context)
         self.is_first = saved is None and self.earlier is None
-        # The checkpoint is small, so it lists only what this landing has handled.
+        # The checkpoint is small, so it lists only what this round has handled.
         record = self.earlier or Record(saved.record.branch if saved else _branch_name(candidate))
-        self.is_resumed = candidate.causes[-1:] == (Cause.RESUMED,)
         self.state = saved or State(
             msgspec.structs.replace(record, handled=(), sources=()),
             checked=candidate.reply.checked if candidate.reply else None,
-            is_unchanged=self.is_resumed and record.has_requests,
         )
+
+    @property
+    def round_key(self) -> str:
+        """The subject of a comment that is posted once in each round. Earlier releases used the same."""
+        number = self.candidate.change.round
+        change_id = self.candidate.change_id
+        return derived_id(f"again{number}", change_id) if number else change_id
 
     @property
     def handled(self) -> set[str]:
@@ -116,9 +120,8 @@ class Visit:
     def record_for_agent(self, *delivered: str) -> Record:
         """Prepare to return the pull request to the agent for changes.
 
-        Keep its head for the agent. Return the pull request's details, to go in
-        the agent's next task. `delivered` holds the ids of the feedback sent with that task, which is
-        recorded so that it is not sent again.
+        Keep its head for the agent, and return the pull request's details for the next round. `delivered`
+        holds the ids of the feedback that the agent gets, which is recorded so that it is not sent again.
         """
         record = self.state.record
         if record.head is not None:
@@ -130,7 +133,7 @@ class Visit:
         )
 
     def save(self) -> None:
-        """Save the pull request's state in the merge task's checkpoint."""
+        """Save the pull request's state in the task's checkpoint."""
         self.state.save(self.context)
 
     def set_head(self, head: str) -> None:
@@ -182,7 +185,7 @@ class Visit:
         return None
 
     def wait(self, awaited: Awaited, until_us: int | None = None, detail: str = "") -> Postponed:
-        """Return a `Postponed` that delays the merge task while it waits for `awaited`.
+        """Return a `Postponed` that delays the task while it waits for `awaited`.
 
         The task runs again when the pull request changes, and no later than `until_us`.
         """
@@ -205,11 +208,11 @@ class Visit:
 
 
 def _branch_name(candidate: Candidate) -> str:
-    """Return the pull request's branch name, built from the original task's id and creation time.
+    """Return the pull request's branch name, built from the change's id and creation time.
 
     The creation time keeps tasks with the same id in different stores from sharing a branch.
     """
-    task_id = team_tasks.attempts_of(candidate.task)[0]
+    task_id = candidate.change_id
     created_at = candidate.task.created_at
     with suppress(NotFound):
         created_at = candidate.context.store.task(task_id).created_at
