@@ -2,7 +2,7 @@
 
 Each run of an agent, each check (the project's test command) and each *landing* (merging the work into the
 target branch) is a child task, which the team's workers execute. A child's input is its `brief`. For an
-agent, that has the prompt and a `Call`: the options that say which earlier work and conversation it
+agent, that has the prompt and an `Assignment`: the options that say which earlier work and conversation it
 continues.
 
 Why: docs/decisions/coding-agents.md#a-workflow-owns-the-tasks-of-its-calls
@@ -20,8 +20,17 @@ from weakref import WeakValueDictionary
 import msgspec
 
 from tessera.changes import stored
-from tessera.changes.calls import CALL, CHECK_KIND, CORRECTION, JSON_BLOCK, Call, call_in
-from tessera.changes.names import LANDING_QUEUE_SUFFIX, RETURNED, WORK_FIELDS, derived_id
+from tessera.changes.assignments import (
+    ASSIGNMENT,
+    CHECK_KIND,
+    CORRECTION,
+    JSON_BLOCK,
+    Assignment,
+    assignment_in,
+)
+from tessera.changes.change import RETURNED, Ending
+from tessera.changes.lookups import find_change
+from tessera.changes.names import LANDING_QUEUE_SUFFIX, WORK_FIELDS, derived_id
 from tessera.core.canonical_json import json_text
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import TaskFailed
@@ -126,7 +135,7 @@ class CodingAgent:
             TaskFailed: The agent gave up or failed in each attempt, was cancelled, or gave no valid output.
         """
         title = title or shortened(prompt.strip().partition("\n")[0], TITLE_CHARS)
-        call = Call(read_only, after._next_call().after if after else None)
+        call = Assignment(read_only, after._next_call().after if after else None)
         return await _run(self._queue, title, prompt, output, call)
 
 
@@ -230,7 +239,7 @@ class Work(Generic[Output]):
         Raises:
             TaskFailed: The work was refused or could not be repaired, or its landing was cancelled.
         """
-        if call_in(self.origin["brief"]).is_read_only:
+        if assignment_in(self.origin["brief"], CALL_KIND).is_read_only:
             raise Failed(f"{self.origin['title']!r} was read-only, so it has nothing to land", retry=False)
         async with _LANDING_LOCKS.setdefault((id(_context()), self.task_id), asyncio.Lock()):
             return await self._land(shortened(title or "", 2 * TITLE_CHARS))
@@ -243,9 +252,14 @@ class Work(Generic[Output]):
         task_id = self.task_id
         while True:
             landing_id = derived_id("land", task_id)
-            result = await self._in_landing_queue(
-                LANDING_KIND, "Land", {"task": task_id, **title_field}, task_id=landing_id
-            )
+            try:
+                result = await self._in_landing_queue(
+                    LANDING_KIND, "Land", {"task": task_id, **title_field}, task_id=landing_id
+                )
+            except TaskFailed as failed:
+                if not await _was_rejected(failed):
+                    raise
+                result = msgspec.to_builtins(stored.Refused("", failed.error or ""))
             match stored.outcome_in(result):
                 case stored.Landed(commit):
                     return commit
@@ -264,11 +278,11 @@ class Work(Generic[Output]):
         title = f"{verb}: {brief.get('title', self.origin['title'])}"
         return await _child(kind, self.origin["queue"] + LANDING_QUEUE_SUFFIX, title, brief, **fields)
 
-    def _next_call(self) -> Call:
+    def _next_call(self) -> Assignment:
         """Return the options of a call that continues this work and its conversation."""
         brief = self.origin["brief"]
-        call = call_in(brief)
-        return Call(
+        call = assignment_in(brief, CALL_KIND)
+        return Assignment(
             call.is_read_only,
             call.after if call.is_read_only else self.origin["work"] or None,
             (*call.earlier, self.task_id),
@@ -277,7 +291,7 @@ class Work(Generic[Output]):
         )
 
 
-async def _run(queue: str, title: str, prompt: str, hint: Any, call: Call) -> Work[Any]:
+async def _run(queue: str, title: str, prompt: str, hint: Any, call: Assignment) -> Work[Any]:
     """Run an agent, and continue its conversation until its output has the type `hint`."""
     try:
         request = "" if hint is str else _TYPED_OUTPUT_REQUEST + json_text(values.schema_of(hint))
@@ -289,7 +303,7 @@ async def _run(queue: str, title: str, prompt: str, hint: Any, call: Call) -> Wo
     while True:
         tries += 1
         text = "\n\n".join(filter(None, (prompt, _READ_ONLY if call.is_read_only else "", request)))
-        brief = msgspec.json.decode(msgspec.json.encode({"prompt": text, CALL: call}))
+        brief = msgspec.json.decode(msgspec.json.encode({"prompt": text, ASSIGNMENT: call}))
         result = await _child(CALL_KIND, queue, title, brief)
         answer = result["answer"]
         cost_usd = cost_usd + result["cost_usd"]
@@ -324,6 +338,19 @@ async def _fail_until_retried(error: TaskFailed) -> None:
     await context.step(
         "invalid output", give_up, error.task_id, await context.step("task id", _task_id, error.task_id)
     )
+
+
+async def _was_rejected(landing: TaskFailed) -> bool:
+    """Return True if a person has refused a landing, and not merely cancelled it."""
+    context = _context()
+    if landing.state != "cancelled" or not context.patched("tessera: rejected landings"):
+        return False
+    return await context.step("rejection", _is_rejected, landing.task_id)
+
+
+def _is_rejected(task_id: str) -> bool:
+    found = find_change(_context().store, task_id)
+    return found is not None and found.change.ending is Ending.REJECTED
 
 
 def _task_id(_: str) -> str:

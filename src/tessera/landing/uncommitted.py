@@ -18,7 +18,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from tessera.changes.calls import Call, Snapshot
+from tessera.changes.assignments import Assignment, Snapshot
 from tessera.changes.problems import Kind
 from tessera.core.locations.git_layout import is_checkout
 from tessera.core.redaction import Redactor
@@ -83,8 +83,8 @@ def take_snapshot(
     redactor: Redactor,
     own_settings: str | None = None,
     ignored: Sequence[str] = (),
-) -> Call:
-    """Take a snapshot of the checkout that contains `directory`, and return the options of a task on it.
+) -> Assignment:
+    """Take a snapshot of the checkout that contains `directory`, and return the assignment of a task on it.
 
     It has the uncommitted and new files, except those that are ignored, too large or contain a secret. A
     tracked file that is left out keeps its committed content. An untracked `swarm.toml` with the text
@@ -113,7 +113,7 @@ def take_snapshot(
     names = abridged([f"{printable(path)} ({reason})" for path, reason in omitted.items()])
     subdirectory = os.path.relpath(directory, checkout.root)
     snapshot = Snapshot(printable(checkout.root), printable(subdirectory), len(included), names)
-    return Call(is_read_only=True, after={"base": head, "commit": commit}, snapshot=snapshot)
+    return Assignment(is_read_only=True, after={"base": head, "commit": commit}, snapshot=snapshot)
 
 
 def changed_files(checkout: Checkout, untracked: str = "all") -> list[tuple[str, str]]:

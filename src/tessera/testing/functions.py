@@ -17,7 +17,7 @@ from functools import partial
 from typing import Any, Final, Literal
 
 from tessera import models
-from tessera.changes.calls import CHECK_KIND, CORRECTION, call_in
+from tessera.changes.assignments import CHECK_KIND, CORRECTION, assignment_in
 from tessera.core.canonical_json import json_text
 from tessera.core.documents.plain_json import InvalidValue, plain_json
 from tessera.core.names import CALL_KIND, LANDING_KIND
@@ -299,13 +299,12 @@ class FakeAgents:
 
     def _run(self, lease: models.Lease, context: Context) -> Any:
         prompt = lease.brief["prompt"]
+        assignment = assignment_in(lease.brief, lease.kind)
         commit = _commit(lease.task_id)
         if self._agent is None:
             self._fail(AssertionError("the task runs a coding agent, so pass `fake_agent` to run_task"))
         self.prompts.append(self._prompt_of.setdefault(commit, prompt))
-        requests = [
-            text for text in (*call_in(lease.brief).prompts, prompt) if not text.startswith(CORRECTION)
-        ]
+        requests = [text for text in (*assignment.prompts, prompt) if not text.startswith(CORRECTION)]
         try:
             output = _fake_call(self._agent, (requests[-1],), {})()
         except Exception as error:
@@ -314,7 +313,7 @@ class FakeAgents:
             "```json block" not in prompt or output.startswith(tuple("[{`"))
         )
         answer = output if is_text else f"```json\n{json_text(plain_json(output))}\n```"
-        work = {"branch": None} if call_in(lease.brief).is_read_only else {"branch": commit, "commit": commit}
+        work = {"branch": None} if assignment.is_read_only else {"branch": commit, "commit": commit}
         return {"answer": answer, "task": lease.task_id, "cost_usd": 0, **work}
 
     def _run_check(self, lease: models.Lease, context: Context) -> Any:

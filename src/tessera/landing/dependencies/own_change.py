@@ -7,20 +7,23 @@ records such commits as merged, without their changes.
 The *target* is the branch into which work is merged, or *lands*. A `Work` is a task's branch: its `bases` are
 the commits from which it started, and its `includes` are other tasks' commits that were merged into it.
 
-Why: docs/decisions/coding-agents.md#a-task-is-a-change
+Why: docs/decisions/coding-agents.md#only-a-tasks-own-edits-are-merged
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
-from tessera.changes.calls import call_in
+from tessera.changes.assignments import assignment_in
+from tessera.changes.change import Phase, Work
 from tessera.changes.git_history.landed import fetched_ref
+from tessera.changes.lookups import find_change
+from tessera.changes.models import StoredChange
 from tessera.changes.stored import Landed
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
-from tessera.landing.lifecycle import resolution, team_tasks
-from tessera.landing.lifecycle.work import Work, stored_output, work_in
+from tessera.landing.lifecycle import workflow_steps
+from tessera.landing.lifecycle.work import work_in
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
 from tessera.repository.git import provenance
@@ -86,57 +89,50 @@ def _dropped_commits(
     After a reset or a force-push, the target's history cannot distinguish such work from work that has yet to
     land, so a dependent task would bring it back. The outcome of the dependency's landing can.
     """
+    earlier = assignment_in(task.brief, task.kind).earlier
+    task_ids = (*task.depends_on, *task.children, *earlier)
     return [
         part.commit
-        for dependency, part in _absent_parts(store, repository, task, work, tip)
-        if dependency.landed and _is_gone(repository, dependency.landed, tip)
+        for found, part in _absent_parts(store, repository.clone.git, task_ids, work, tip)
+        if found.change.landed and _is_gone(repository, found.change.landed, tip)
     ]
 
 
-def possibly_dropped_branches(
-    store: Tessera, repository: Repository, task: TaskView, work: Work, tip: str
-) -> list[str]:
-    """Return the branches in `work` that may have been dropped: retention has removed how they ended.
-
-    A branch is omitted if `tip` still has its version of each file, as after a reworded commit.
-    """
-    branches = {
+def cancelled_branches(store: Tessera, git: Git, task: TaskView, work: Work, tip: str) -> list[str]:
+    """Return the branches of dependencies and subtasks in `work` whose landing was cancelled or rejected."""
+    return [
         part.branch
-        for dependency, part in _absent_parts(store, repository, task, work, tip)
-        if dependency.has_expired and not dependency.landed and _differs(repository.clone.git, part, tip)
-    }
-    return sorted(branches)
+        for found, part in _absent_parts(store, git, (*task.depends_on, *task.children), work, tip)
+        if found.change.phase is Phase.LANDING and found.task.state == "cancelled"
+    ]
 
 
 def _absent_parts(
-    store: Tessera, repository: Repository, task: TaskView, work: Work, tip: str
-) -> Iterator[tuple[resolution.Dependency, Work]]:
-    """Yield each branch of another task that `work` includes and `tip` does not."""
-    git = repository.clone.git
+    store: Tessera, git: Git, task_ids: Sequence[str], work: Work, tip: str
+) -> Iterator[tuple[StoredChange, Work]]:
+    """Yield each branch of these tasks, or of those they build on, that `work` includes and `tip` does not.
+
+    It comes with the change that says what has become of it.
+    """
     absent = {commit for commit in work.includes if not provenance.landed_as(git, commit, tip, *work.bases)}
-    for dependency, parts in _sources(store, task, work) if absent else ():
-        yield from ((dependency, part) for part in parts if part.commit in absent)
-
-
-def _sources(
-    store: Tessera, task: TaskView, work: Work
-) -> Iterator[tuple[resolution.Dependency, list[Work]]]:
-    """Yield each task on which `task` builds, directly or not, with its branches in `work`."""
-    to_visit = team_tasks.lineage_of(store, task)
+    to_visit = list(task_ids) if absent else []
     seen = set[str]()
     while to_visit:
-        dependent = to_visit.pop()
-        for task_id in {*dependent.depends_on, *dependent.children, *call_in(dependent.brief).earlier} - seen:
-            seen.add(task_id)
+        task_id = to_visit.pop()
+        if task_id in seen:
+            continue
+        seen.add(task_id)
+        found = find_change(store, task_id)
+        if found is None:  # a join only groups other tasks
             with suppress(Forbidden, NotFound, ScopeDenied):
-                dependency = resolution.resolve(store, task_id)
-                if dependency and dependency.task:
-                    rounds = team_tasks.lineage_of(store, dependency.task)
-                    works = (work_in(stored_output(store, each.task_id)) for each in rounds)
-                    parts = [part for part in works if part and part.commit in (*work.includes, work.commit)]
-                    if parts or resolution.is_join(dependency):
-                        to_visit += rounds
-                        yield dependency, parts
+                to_visit += store.task(task_id).depends_on
+            continue
+        works = filter(None, (work_in(each.output) for each in found.rounds))
+        parts = [part for part in works if part.commit in (*work.includes, work.commit)]
+        if parts:
+            to_visit += [*found.task.depends_on, *found.task.children, *found.change.assignment.earlier]
+            newest = workflow_steps.newest(store, task_id) or found
+            yield from ((newest, part) for part in parts if part.commit in absent)
 
 
 def has_landed_elsewhere(repository: Repository, landed: Landed) -> bool:
@@ -156,9 +152,3 @@ def _is_gone(repository: Repository, landed: Landed, tip: str) -> bool:
         return False
     # It may have landed just after `tip` was read.
     return not git.is_ancestor(landed.landed, repository.starting_point())
-
-
-def _differs(git: Git, work: Work, tip: str) -> bool:
-    """Return True if a file that `work` changed has other content in `tip`."""
-    changed = git.changed_files(work.base or tip, work.commit)
-    return not set(changed).isdisjoint(git.changed_files(tip, work.commit))

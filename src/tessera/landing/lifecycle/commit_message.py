@@ -1,8 +1,8 @@
 """Compose the commit message for a task's work: its title, the agents' summaries, and who wrote it.
 
-Several tasks can contribute to one commit. Work that is sent back to an agent gets another *round*, whose
-input has a `Returned` record with the cause. A *call*, the task of an agent that works for a workflow, can
-also continue the work of an earlier call. `contributions` follows both kinds of link.
+Several agents can contribute to one commit. Work that is sent back gets another *round*. A *call*, the task
+of an agent that works for a workflow, can also continue the work of an earlier call. `contributions` follows
+both.
 
 Why: docs/decisions/coding-agents.md#a-commit-describes-the-whole-change
 """
@@ -14,16 +14,19 @@ import textwrap
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
-from tessera.changes.calls import CORRECTION, JSON_BLOCK, call_in
-from tessera.changes.names import Cause
-from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+import msgspec
+
+from tessera.changes.assignments import CORRECTION, JSON_BLOCK
+from tessera.changes.change import Cause, Change
+from tessera.changes.lookups import find_change
+from tessera.changes.models import Round, StoredChange
 from tessera.core.limits import PAGE_MAX
 from tessera.core.names import CALL_KIND
 from tessera.core.text.safe_text import visible
-from tessera.landing.lifecycle import agent_checkpoint, team_tasks
-from tessera.landing.lifecycle.work import Returned, returned_in, stored_output
+from tessera.landing.lifecycle import agent_checkpoint, workflow_steps
+from tessera.landing.lifecycle.held_change import held
+from tessera.landing.lifecycle.work import work_in
 from tessera.library import Tessera
-from tessera.queue.models import TaskView
 from tessera.worker import Context
 
 SUMMARY_CHARS_MAX: Final = 4_000
@@ -48,7 +51,8 @@ _STATED_TRAILER: Final = re.compile(
 )
 _TRAILER_BLOCK: Final = re.compile(r"\n\n(?:[\w-]+: .*\n?)+\Z")
 RESOLVES_CONFLICTS: Final = "resolve conflicts"  # the purpose of a pull request's round
-_WITHOUT_AGENT: Final = (Cause.TAKE_OVER, Cause.HAND_BACK, Cause.RESUMED)
+HAS_CONFLICTS: Final = "has_conflicts"  # in the merge worker's checkpoint: the next round only resolves them
+_WITHOUT_AGENT: Final = (Cause.TAKE_OVER, Cause.HAND_BACK)
 
 
 def compose(title: str, answers: Sequence[str], trailers: Iterable[tuple[str, str | None]]) -> str:
@@ -125,7 +129,7 @@ def _lines(trailers: Iterable[tuple[str, str | None]]) -> list[str]:
 
 
 class Contribution(NamedTuple):
-    """One task's part in a change. `summary` is empty if it does not describe the change."""
+    """One round's part in a change. `summary` is empty if it does not describe the change."""
 
     agent: str | None
     model: str | None
@@ -141,11 +145,10 @@ class Contribution(NamedTuple):
 
 def message_for(context: Context, saved: agent_checkpoint.Checkpoint, title: str, answer: str) -> str:
     """Compose the commit message for the leased task's work, including the earlier work that it continues."""
-    task = context.store.task(context.lease.task_id)
-    parts = contributions(context.store, task, {"answer": answer, "includes": saved.includes})
+    parts = _running_contributions(context, saved, answer)
     author, continued_by, repaired_by = roles(parts)
     trailers = [
-        ("Task", team_tasks.attempts_of(task)[0]),
+        ("Task", workflow_steps.first_id(held(context).change)),
         ("Agent", author.agent),
         ("Model", author.model),
         *(("Continued-By", name) for name in continued_by),
@@ -156,10 +159,19 @@ def message_for(context: Context, saved: agent_checkpoint.Checkpoint, title: str
 
 def earlier_message(context: Context, saved: agent_checkpoint.Checkpoint) -> str:
     """Return the commit message of the work that the leased task continues, or "" if none is known."""
-    store = context.store
-    output = {"includes": saved.includes}
-    history = contributions(store, store.task(context.lease.task_id), output)
-    return history[-2].message if len(history) > 1 else ""  # the last is the leased task itself
+    history = _running_contributions(context, saved, "")
+    return history[-2].message if len(history) > 1 else ""  # the last is the running round
+
+
+def _running_contributions(
+    context: Context, saved: agent_checkpoint.Checkpoint, answer: str
+) -> list[Contribution]:
+    found = held(context)
+    output = {"answer": answer, "includes": saved.includes}
+    running = Round(
+        found.change.round, found.task.task_id, found.task.worker, output, msgspec.to_builtins(saved)
+    )
+    return contributions(context.store, found, running)
 
 
 def roles(parts: Sequence[Contribution]) -> tuple[Contribution, tuple[str, ...], tuple[str, ...]]:
@@ -173,64 +185,84 @@ def roles(parts: Sequence[Contribution]) -> tuple[Contribution, tuple[str, ...],
     )
 
 
-def contributions(store: Tessera, task: TaskView, output: dict[str, Any]) -> list[Contribution]:
-    """Return the contributions to a task's `output`, oldest first. The last is that of the task itself."""
-    parts = [_contribution(store, task, output)]
-    try:
-        while earlier := _continued_task(store, task, output):
-            output = stored_output(store, earlier.task_id) or {}
-            task = earlier
-            parts.append(_contribution(store, task, output))
-    except (NotFound, Forbidden, ScopeDenied):  # removed by retention, or in another key's queue
-        first = returned_in(task.brief) or call_in(task.brief)
-        parts.append(Contribution(*_named_in(output), JSON_BLOCK.sub("", first.summary)))
-    return parts[::-1]
+def contributions(store: Tessera, found: StoredChange, last: Round) -> list[Contribution]:
+    """Return the contributions to the work of a change's round `last`, oldest first. Its own is the last."""
+    change = found.change
+    continues = change.returned and change.returned.branch
+    earlier = [each for each in found.rounds if continues and each.number < last.number]
+    rounds = [*(each for each in earlier if work_in(each.output)), last]
+    parts = [_contribution(store, found, each) for each in rounds]
+    output = rounds[0].output or {}
+    call_id = _continued_call(change, output)
+    if call_id is None:
+        return parts
+    call = find_change(store, call_id)
+    if call and call.rounds:
+        return [*contributions(store, call, call.rounds[-1]), *parts]
+    first = change.returned or change.assignment  # retention has removed the call, or the key cannot read it
+    return [Contribution(*_named_in(output), JSON_BLOCK.sub("", first.summary)), *parts]
 
 
-def _continued_task(store: Tessera, task: TaskView, output: dict[str, Any]) -> TaskView | None:
-    """Return the earlier round or call from whose unlanded work a task started."""
-    returned = returned_in(task.brief)
-    after = call_in(task.brief).after
-    if returned and returned.task and returned.branch:
-        return store.task(team_tasks.attempts_of(task)[-2], follow=True)  # the previous round
+def _continued_call(change: Change, output: dict[str, Any]) -> str | None:
+    """Return the id of the earlier call from whose unlanded work a change started."""
+    returned = change.returned
+    after = change.assignment.after
+    if returned and returned.tasks and returned.branch:
+        return returned.tasks[-1]
     if after and after["commit"] in output.get("includes", ()):
         # The second to last part of a branch's name identifies its task.
-        return store.task(after["branch"].split("/")[-2])
+        return str(after["branch"].split("/")[-2])
     return None
 
 
-def _contribution(store: Tessera, task: TaskView, output: dict[str, Any]) -> Contribution:
-    returned = returned_in(task.brief)
+def _contribution(store: Tessera, found: StoredChange, of_round: Round) -> Contribution:
+    output = of_round.output or {}
+    cause = cause_of(found.change, of_round)
     summary = str(output.get("answer") or "")
-    if task.kind == CALL_KIND:
-        is_correction = not returned and str(task.brief.get("prompt")).startswith(CORRECTION)
+    if found.task.kind == CALL_KIND:
+        is_correction = not cause and str(found.task.brief.get("prompt")).startswith(CORRECTION)
         summary = "" if is_correction else JSON_BLOCK.sub("", summary)
-    if returned and returned.cause in _WITHOUT_AGENT:
-        return Contribution(None, None, "" if returned.cause == Cause.RESUMED else summary)
-    saved = agent_checkpoint.read(store.handover(task.task_id).checkpoint)
+    if cause in _WITHOUT_AGENT:
+        return Contribution(None, None, summary)
+    saved = agent_checkpoint.read(of_round.agent)
+    if cause and ((saved and saved.is_reply) or _resolves_conflicts(store, found, of_round)):
+        summary = ""
     return Contribution(
-        *(_agent_of(store, task, saved) if saved else _named_in(output)),
-        "" if returned and ((saved and saved.is_reply) or _resolves_conflicts(returned)) else summary,
-        is_repair=returned is not None and returned.cause != Cause.REDO,
+        *(_agent_of(store, of_round, saved) if saved else _named_in(output)),
+        summary,
+        is_repair=cause not in (None, Cause.REDO),
         message=output.get("message", ""),
     )
 
 
-def _resolves_conflicts(returned: Returned) -> bool:
-    if returned.cause == Cause.PULL_REQUEST and returned.pull_request:
-        return returned.pull_request.purpose == RESOLVES_CONFLICTS
-    # The cause of a conflict that counts as a round is the same as that of a failed check.
-    return returned.cause == Cause.CONFLICT or returned.why.startswith(("Conflicts in ", "Conflicts with "))
+def cause_of(change: Change, of_round: Round) -> str | None:
+    """Return the `Cause` of one of a change's rounds, or None if that began new work."""
+    causes = change.returned.causes if change.returned else ()
+    later_rounds = change.round - of_round.number
+    if later_rounds < len(causes):
+        return causes[-1 - later_rounds]
+    return Cause.MERGE_QUEUE if of_round.number else None  # earlier releases recorded no causes
+
+
+def _resolves_conflicts(store: Tessera, found: StoredChange, of_round: Round) -> bool:
+    """Return True if a round was only to resolve conflicts. Its cause alone does not always say so."""
+    if cause_of(found.change, of_round) == Cause.CONFLICT:
+        return True
+    returned = found.change.returned
+    earlier = [each for each in found.rounds if each.number < of_round.number]
+    if returned and returned.tasks and (landing := workflow_steps.landing_of(store, returned.tasks[-1])):
+        earlier = landing.rounds
+    saved = earlier[-1].landing if earlier else None
+    return isinstance(saved, dict) and bool(saved.get(HAS_CONFLICTS))
 
 
 def _agent_of(
-    store: Tessera, task: TaskView, saved: agent_checkpoint.Checkpoint
+    store: Tessera, of_round: Round, saved: agent_checkpoint.Checkpoint
 ) -> tuple[str | None, str | None]:
-    """Return a task's agent program and model. A model that was not configured comes from reported usage."""
-    model_calls = [] if saved.model else store.jobs(task.task_id, limit=PAGE_MAX).jobs
-    return saved.program, model_calls[-1].model if model_calls and model_calls[
-        -1
-    ].model != saved.program else saved.model
+    """Return a round's agent program and model. A model that was not configured comes from reported usage."""
+    jobs = [] if saved.model else store.jobs(of_round.task_id, limit=PAGE_MAX).jobs
+    models = [job.model for job in jobs if job.worker == of_round.worker]  # not the reviewer's
+    return saved.program, models[-1] if models and models[-1] != saved.program else saved.model
 
 
 def _named_in(output: dict[str, Any]) -> tuple[str | None, str | None]:

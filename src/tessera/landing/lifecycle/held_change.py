@@ -6,18 +6,20 @@ that asked for it, so `hold` hides the earlier ones from the context.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary
 
 from msgspec.structs import replace
 
 from tessera.changes.events import AnyEvent
-from tessera.changes.models import StoredChange
+from tessera.changes.models import Advanced, StoredChange
 from tessera.queue.models import Input, Lease
 from tessera.worker.outcomes import HandOn
 
 if TYPE_CHECKING:
     from tessera.changes.change import Change
+    from tessera.library import Tessera
     from tessera.worker import Context
 
 _held: Final[WeakKeyDictionary[Context, StoredChange]] = WeakKeyDictionary()
@@ -43,15 +45,26 @@ def change_of(context: Context) -> Change:
     return _held[context].change
 
 
+def is_retry_of_phase(context: Context) -> bool:
+    """Return True if the leased task is a retry of one that ended in the current phase and round."""
+    found = _held[context]
+    return found.task.requeued_from is not None and found.task.created_at >= found.change.since
+
+
 def inputs_of(lease: Lease, change: Change) -> list[Input]:
     """Return the answers that the task has received in its current phase."""
     return [each for each in lease.inputs if each.park > change.parks_before]
 
 
-def report(event: AnyEvent, output: Any = None) -> HandOn:
-    """Return the handler's outcome that applies `event`, which ends the lease. `output` is the agent's."""
-    return HandOn(
-        lambda store, task_id, token: store.advance_code_change(
-            task_id, event, fencing_token=token, output=output
-        )
-    )
+def report(event: AnyEvent, output: Any = None, then: Callable[[], object] = lambda: None) -> HandOn:
+    """Return the handler's outcome that applies `event`, which ends the lease, and calls `then`.
+
+    `output` is the agent's.
+    """
+
+    def apply(store: Tessera, task_id: str, token: int) -> Advanced:
+        advanced = store.advance_code_change(task_id, event, fencing_token=token, output=output)
+        then()
+        return advanced
+
+    return HandOn(apply)

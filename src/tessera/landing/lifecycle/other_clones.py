@@ -13,10 +13,11 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from enum import Enum, auto
 from pathlib import Path
 from typing import Final
 
-from tessera.changes.stored import Accepted
+from tessera.changes.change import Ending
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import SECOND_US, WORKER_CHARS_MAX
 from tessera.core.names import CALL_KIND
@@ -24,7 +25,7 @@ from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.identity import host_name
 from tessera.core.task_addresses import STARTED_WORKER
 from tessera.core.timestamps import instant_us, rfc3339
-from tessera.landing.lifecycle import call_branches, resolution, team_tasks
+from tessera.landing.lifecycle import call_branches, team_tasks, workflow_steps
 from tessera.library import Tessera
 from tessera.repository import blockers
 from tessera.repository.config import FILE
@@ -34,8 +35,14 @@ _HASH_CHARS: Final = 8  # at the end of a worker name that was too long
 ACTIVE_US: Final = 3_600 * SECOND_US  # how long a clone counts as a part of the team after its last task
 _PRIVATE: Final = "private-work"
 _SHARED: Final = "shared-work"
-# DONE is included because other tasks build on work that has not landed.
-_NEEDED: Final = (resolution.State.LANDING, resolution.State.UNFINISHED, resolution.State.DONE)
+
+
+class _Need(Enum):
+    """When another machine may need a task's commit."""
+
+    NOW = auto()  # it has yet to land, or other tasks may build on it
+    AFTER_RETRY = auto()
+    NEVER = auto()
 
 
 def worker_name(name: str, root: Path) -> str:
@@ -140,7 +147,7 @@ def reconcile_commits(store: Tessera, repository: Repository, queues: Sequence[s
     if repository.remote is None:
         return
     shared = _commit_files(repository, _SHARED)
-    ended = [path for path, task_id in shared.items() if _state_of(store, task_id) not in _NEEDED]
+    ended = [path for path, task_id in shared.items() if _need_for(store, task_id) is not _Need.NOW]
     if repository.remote.delete_work([path.name for path in ended]):
         for path in ended:  # a failed task may be retried
             with suppress(FileNotFoundError):
@@ -148,24 +155,21 @@ def reconcile_commits(store: Tessera, repository: Repository, queues: Sequence[s
     private = _commit_files(repository, _PRIVATE)
     is_needed = bool(private) and has_other_machines(store, repository, queues)
     for path, task_id in private.items():
-        state = _state_of(store, task_id)
-        if state in _NEEDED and is_needed:
+        need = _need_for(store, task_id)
+        if need is _Need.NOW and is_needed:
             offer_commit(repository, task_id, path.name, push=True)
-        elif state not in (*_NEEDED, resolution.State.FAILED):
+        elif need is _Need.NEVER:
             path.unlink(missing_ok=True)
 
 
-def _state_of(store: Tessera, task_id: str) -> resolution.State | None:
-    """Return a task's state, or None if it is gone, abandoned, or accepted without being merged."""
-    current = resolution.resolve(store, task_id)
-    if (
-        current
-        and current.task
-        and current.task.kind == CALL_KIND
-        and call_branches.is_abandoned(store, task_id)
-    ):
-        return None
-    return current.state if current and not isinstance(current.outcome, Accepted) else None
+def _need_for(store: Tessera, task_id: str) -> _Need:
+    found = workflow_steps.newest(store, task_id)
+    if found is None or found.change.ending in (Ending.LANDED, Ending.UNCHANGED):
+        return _Need.NEVER
+    has_workflow = found.task.kind == CALL_KIND or found.change.source
+    if has_workflow and call_branches.is_abandoned(store, task_id):
+        return _Need.NEVER
+    return _Need.AFTER_RETRY if found.task.state in ("dead", "cancelled") else _Need.NOW
 
 
 def _commit_files(repository: Repository, directory: str) -> dict[Path, str]:

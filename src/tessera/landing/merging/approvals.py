@@ -1,8 +1,8 @@
 """Ask a person to approve a merge that is risky, or that may not deliver its task.
 
 Each `hold_…` function examines a `Candidate`, an agent's finished branch. It returns None if the branch may
-*land* (be merged), and otherwise the outcome that stops it. `NeedsApproval` ends this attempt of the merge
-task with a question. After the answer, the task runs the same function again, which finds the answer by the
+*land* (be merged), and otherwise the outcome that stops it. `NeedsApproval` ends this attempt
+with a question. After the answer, the task runs the same function again, which finds the answer by the
 question's *subject*: the facts that were asked about. If those have changed, the person is asked again.
 
 Work that goes back to an agent gets another *round*. If the agent then only replies and changes nothing,
@@ -15,20 +15,19 @@ import hashlib
 from collections.abc import Iterator
 from typing import Final
 
-from tessera.changes.names import Cause
+from tessera.changes.change import Cause, Work
 from tessera.changes.stored import Accepted, Refused
 from tessera.core.purposes import Subject
 from tessera.landing.dependencies import earlier_work, own_change
 from tessera.landing.lifecycle import delivery, team_tasks
 from tessera.landing.lifecycle.outcomes import NeedsApproval, Outcome
-from tessera.landing.lifecycle.work import Work, returned_in, stored_output, work_in
+from tessera.landing.lifecycle.work import work_in
 from tessera.landing.merging.candidate import Candidate, risks_in
 from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX
 from tessera.plans.identity import source_in
 from tessera.repository import config
-from tessera.repository.git import provenance, trees
+from tessera.repository.git import trees
 from tessera.repository.git.changelogs import is_changelog
-from tessera.repository.git.command import Git
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.source_code import Edit, classify
 from tessera.repository.permissions.paths import folded
@@ -40,7 +39,6 @@ _SANDBOX_SETTINGS: Final = (config.FILE, included_files.FILE)  # Tessera reads t
 _REASONS: Final = {
     "commits": "It started from commits that would land with it:\n{commits}",
     "cancelled": "It includes work whose landing was cancelled: {cancelled}",
-    "removed": "It includes work that is no longer in {target}: {removed}",
     "settings": "It changes files that decide what the sandbox allows: {settings}",
 }
 
@@ -51,7 +49,7 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
     A merge adds unexpected commits in these cases:
 
     - The agent started from another branch.
-    - The agent built on another task's work, and that work's merge was cancelled or is no longer recorded.
+    - The agent built on another task's work, and that work's merge was cancelled.
 
     Call this before every merge attempt, because these things can change while a branch waits. Return None if
     the merge may proceed, `NeedsApproval` to ask the person, or `Refused` if they said no. Raise
@@ -62,7 +60,7 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
     work = candidate.work
     if _was_refused(candidate):
         return Refused(work.branch, "a person has refused it")
-    earlier_work.require_needed_work(candidate.context, repository, candidate.task)
+    earlier_work.require_needed_work(candidate.context, repository)
     already_merged = [base, *candidate.excluded_commits(repository, base)]
     foreign_bases = [
         start
@@ -73,16 +71,12 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
     settings = (
         _changed_settings(repository, already_merged, work.commit) if repository.clone.is_sandboxed else ()
     )
+    cancelled = own_change.cancelled_branches(candidate.context.store, git, candidate.task, work, base)
     subject = {
         "branch": work.branch,
         "target": target,
         "commits": git.text(*log_arguments) if foreign_bases else "",
-        "cancelled": ", ".join(_cancelled_work(git, candidate, base)),
-        "removed": ", ".join(
-            own_change.possibly_dropped_branches(
-                candidate.context.store, repository, candidate.task, work, base
-            )
-        ),
+        "cancelled": ", ".join(cancelled),
         "settings": ", ".join(settings),
     }
     reasons = "\n".join(text.format_map(subject) for name, text in _REASONS.items() if subject[name])
@@ -119,18 +113,16 @@ def hold_for_acceptance(repository: Repository, candidate: Candidate) -> NeedsAp
         return None
     if not repository.landing.gates or not (shortfall := _shortfall(repository, candidate, candidate.work)):
         return None
-    if returned := returned_in(candidate.task.brief):
+    if returned := candidate.change.returned:
         # Merging comes after this test, so work that came back with a conflict has already passed it.
         was_accepted = returned.cause == Cause.CONFLICT and _shortfall(repository, candidate, returned)
-        if was_accepted or returned.cause in (Cause.TAKE_OVER, Cause.HAND_BACK, Cause.RESUMED):
+        if was_accepted or returned.cause in (Cause.TAKE_OVER, Cause.HAND_BACK):
             return None
     shortfall += (
         ". If that was the task, accept it and it lands."
         f" See `git diff {repository.branch}...{candidate.work.branch}`"
     )
-    decision = delivery.decide(
-        candidate.context, candidate.task, candidate.title, candidate.output, shortfall
-    )
+    decision = delivery.decide(candidate, shortfall)
     return None if isinstance(decision, Accepted) else decision
 
 
@@ -187,18 +179,6 @@ def _changed_settings(repository: Repository, merged: list[str], commit: str) ->
     return sorted(changed & {name for fork in forks for name in changed_since(fork)})
 
 
-def _cancelled_work(git: Git, candidate: Candidate, base: str) -> list[str]:
-    """Return the branches that would be merged along with `candidate` despite being cancelled."""
-    store = candidate.context.store
-    includes = candidate.work.includes
-    cancelled = team_tasks.cancelled_prerequisites(store, candidate.task) if includes else []
-    return [
-        work.branch
-        for work in (work_in(stored_output(store, task.task_id)) for task in cancelled)
-        if work and work.commit in includes and not provenance.landed_as(git, work.commit, base, *work.bases)
-    ]
-
-
 def _shortfall(repository: Repository, candidate: Candidate, work: Work) -> str | None:
     """Return why `work` needs a person's acceptance, or None if it does not.
 
@@ -209,9 +189,7 @@ def _shortfall(repository: Repository, candidate: Candidate, work: Work) -> str 
         if edit is Edit.CODE:
             return None
         edits.add(edit)
-    store = candidate.context.store
-    outputs = (stored_output(store, task.task_id) for task in team_tasks.lineage_of(store, candidate.task))
-    other_rounds = {returned_in(candidate.task.brief), *map(work_in, outputs)} - {work}
+    other_rounds = {candidate.change.returned, *(work_in(each.output) for each in candidate.rounds)} - {work}
     if edits and any(Edit.CODE in _edits(repository, candidate, each) for each in other_rounds if each):
         return "no code in the end, because a later round withdrew it"
     return "only comments, blank space or the plan" if edits == {Edit.COMMENTS} else None

@@ -18,8 +18,8 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any, Final
 
+from tessera.changes.change import Cause
 from tessera.changes.failures import failure_line
-from tessera.changes.names import Cause
 from tessera.changes.problems import Kind, kind_of
 from tessera.core.canonical_json import json_text
 from tessera.core.error_causes import cause_of
@@ -29,9 +29,10 @@ from tessera.core.runtime import Runtime
 from tessera.core.timestamps import instant_us
 from tessera.landing.dependencies.earlier_work import missing, starting_point
 from tessera.landing.lifecycle import team_tasks
+from tessera.landing.lifecycle.held_change import held
 from tessera.landing.lifecycle.outcomes import NeedsChanges
 from tessera.landing.lifecycle.prompt_text import NOT_YOUR_FAILURE
-from tessera.landing.lifecycle.work import returned_in, work_in
+from tessera.landing.lifecycle.work import work_in
 from tessera.landing.merging.candidate import Candidate
 from tessera.queue.models import Question
 from tessera.repository import blockers, config, transcript
@@ -128,12 +129,13 @@ class BranchCheck:
         if len(self.group) > 1 or result.failure:
             return False
         (candidate,) = self.group
-        first_round = team_tasks.attempts_of(candidate.task)[0]
+        if not candidate.causes:
+            return result.started_at >= _landing_since(candidate.context)
         try:
-            first_landing = candidate.context.store.task(team_tasks.landing_id(first_round))
-        except NotFound:  # that round failed before its landing, or retention has removed it
+            first_task = candidate.context.store.task(candidate.task_ids[0])
+        except NotFound:  # retention has removed it
             return False
-        return result.started_at >= instant_us(first_landing.created_at)
+        return result.started_at >= instant_us(first_task.created_at)
 
     def target_failure(self, failure: CheckFailure | None) -> CheckFailure | None:
         """Return what fails on the target, apart from single tests, given a branch's `failure`."""
@@ -173,7 +175,7 @@ class BranchCheck:
 
     def _is_repeated(self, failure: CheckFailure) -> bool:
         """Return True if a single branch was sent back for the same failure, which is therefore not flaky."""
-        returned = returned_in(self.group[0].task.brief) if len(self.group) == 1 else None
+        returned = self.group[0].change.returned if len(self.group) == 1 else None
         return returned is not None and _is_same_failure(returned.why, failure)
 
     def _run_target(self, reuses: Reuses) -> CheckResult:
@@ -204,10 +206,16 @@ class BranchCheck:
 
 
 def _submitted_at(context: Context, runtime: Runtime) -> int:
-    """Return the time from which results count for a landing: its creation, or the user's last retry."""
-    task_id = context.lease.task_id
-    times = filter(None, (context.store.task(task_id).created_at, retried_at(context)))
-    return _on_own_clock(task_id, max(map(instant_us, times)), runtime.now_us)
+    """Return the time from which results count for a branch: its submission, or the user's last retry."""
+    retried = retried_at(context)
+    stored_us = max(_landing_since(context), instant_us(retried) if retried else 0)
+    return _on_own_clock(context.lease.task_id, stored_us, runtime.now_us)
+
+
+def _landing_since(context: Context) -> int:
+    """Return when the leased task came to the merge worker in this round."""
+    found = held(context)
+    return instant_us(max(found.change.since, found.task.created_at))
 
 
 @lru_cache(maxsize=TIMES_CACHED)
@@ -227,7 +235,7 @@ def blame(
     advice_given = [_answer_text(asked) for asked in _answers(candidate.context) if not _is_retry(asked)]
     quoted_advice = "".join(f"\n\nThe user was shown this, and has answered: {each}" for each in advice_given)
     if target_failure is None:
-        returned = returned_in(candidate.task.brief)
+        returned = candidate.change.returned
         if (
             not advice_given
             and failure.has_timed_out
@@ -334,7 +342,7 @@ def _silence_notice(repository: Repository, candidate: Candidate, seconds: float
     return (
         f"{candidate.title}: its check has printed nothing for {seconds / 60:.0f} minutes, and other changes"
         f" wait for it. It may hang, or wait for input. It is stopped after {landing.timeout_seconds:g} s"
-        f" (`timeout_seconds` in {config.FILE}). To see its output: tessera logs {candidate.task.task_id}"
+        f" (`timeout_seconds` in {config.FILE}). To see its output: tessera logs {candidate.context.lease.task_id}"
     )
 
 

@@ -15,9 +15,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.changes.change import Cause, Change, Work
-from tessera.changes.lookups import find_change, latest_output, unlanded_rounds
-from tessera.changes.models import Round, StoredChange
-from tessera.changes.names import derived_id
+from tessera.changes.lookups import find_change, latest_output
+from tessera.changes.models import Round
 from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, Review, review_in
 from tessera.changes.stored import REMOVES_FILES, Checked, Record
 from tessera.core.documents import lenient
@@ -25,10 +24,9 @@ from tessera.core.errors import NotFound
 from tessera.core.purposes import Subject
 from tessera.landing.dependencies import own_change
 from tessera.landing.gates import findings
-from tessera.landing.lifecycle import checkpoint, delivery, pull_request_state, team_tasks
+from tessera.landing.lifecycle import checkpoint, delivery, pull_request_state, team_tasks, workflow_steps
 from tessera.landing.lifecycle.held_change import held
 from tessera.landing.lifecycle.work import title_of, work_in
-from tessera.library import Tessera
 from tessera.queue.models import Question, TaskView
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
@@ -140,9 +138,8 @@ def load(context: Context) -> Candidate:
     output = latest_output(source) if source else {}
     if source is None or not output:
         raise Failed(f"nothing to merge: {change.source or change.change_id} has not submitted any work")
-    rounds, task_ids = _workflow_rounds(store, found) if change.source else (found.rounds, found.task_ids)
-    first_calls = change.returned.tasks if change.returned else ()
-    change_id = first_calls[0] if first_calls else source.change.change_id
+    rounds, task_ids = workflow_steps.history(store, found)
+    change_id = workflow_steps.first_id(change)
     title = found.title.removeprefix(team_tasks.TITLE_PREFIX) if change.source else found.title
     return Candidate(
         source.task,
@@ -156,20 +153,6 @@ def load(context: Context) -> Candidate:
         tuple(task_ids),
         is_redundant=bool(checkpoint.read(context, REDUNDANT_KEY)),
     )
-
-
-def _workflow_rounds(store: Tessera, found: StoredChange) -> tuple[list[Round], list[str]]:
-    """Return the rounds and task ids of a workflow's work, which has a call and a landing for each round."""
-    rounds = []
-    task_ids = []
-    for each in unlanded_rounds(store, replace(found, rounds=[])):
-        landing = find_change(store, derived_id("land", each.task_id))
-        task_ids += [each.task_id, *(landing.task_ids if landing else ())]
-        rounds.append(
-            replace(each, landing=landing.rounds[-1].landing) if landing and landing.rounds else each
-        )
-    earlier_ids = [task_id for task_id in dict.fromkeys(task_ids) if task_id not in found.task_ids]
-    return rounds, [*earlier_ids, *found.task_ids]
 
 
 def with_reply(repository: Repository, candidate: Candidate) -> Candidate:

@@ -3,7 +3,7 @@
 Each move, called an *advance*, is recorded just before it happens. After a crash, git history cannot show
 whether Tessera made a merge commit, or which check command passed. The record supplies both facts.
 
-The record is in the checkpoint of the *landing*, the task that merges a branch. There are three destinations:
+The record is in the checkpoint of the change's task. There are three destinations:
 the user's local branch, their uncommitted files, and a branch on the remote. `TargetWatch` notices when the
 target changes during a run of the check (the project's test command).
 """
@@ -19,6 +19,7 @@ from typing import Final
 
 import msgspec
 
+from tessera.changes.change import Work
 from tessera.changes.problems import Kind
 from tessera.changes.stored import Advance
 from tessera.core.errors import StaleLease
@@ -26,7 +27,6 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.landing import uncommitted
 from tessera.landing.lifecycle import checkpoint
-from tessera.landing.lifecycle.work import Work
 from tessera.landing.merging.merge_commits import History
 from tessera.queue import cancel
 from tessera.repository.blockers import Blocked
@@ -429,7 +429,7 @@ def with_files(git: Git, advance: Advance) -> Advance:
 def save_advance(context: Context, advance: Advance) -> None:
     """Record that the target branch is about to move to `advance.commit`.
 
-    The record is stored in the current merge task's checkpoint, so it survives a crash. Do nothing if the
+    The record is stored in the task's checkpoint, so it survives a crash. Do nothing if the
     task's lease is lost.
     """
     with suppress(StaleLease):
@@ -437,7 +437,7 @@ def save_advance(context: Context, advance: Advance) -> None:
 
 
 def read_advance(context: Context) -> Advance | None:
-    """Return the record that this merge task last saved before moving the target branch, or None."""
+    """Return the record that this round last saved before moving the target branch, or None."""
     return msgspec.convert(checkpoint.read(context, _ADVANCE_KEY), Advance | None)
 
 

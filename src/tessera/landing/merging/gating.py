@@ -2,8 +2,8 @@
 
 The *gates* (`landing.gates`) find weakened tests, secrets and the like. A `Candidate` is the branch, `tip` is
 the target branch's commit, and `merged` is the result of merging the two. Each time that work goes back to an
-agent, it gets a new *round* with its own *landing* (merge task), so approvals and verdicts are looked up in
-the landings of all rounds. If the agent has merged the target's base, the gates start from `own_start`
+agent, it gets a new *round*. Approvals and verdicts are looked up in all rounds.
+If the agent has merged the target's base, the gates start from `own_start`
 instead of `tip`, so that they do not judge others' commits.
 """
 
@@ -11,14 +11,13 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import Any, Final
 
-from tessera.changes.names import Cause
+from tessera.changes.change import Cause
+from tessera.changes.names import derived_id
 from tessera.changes.stored import Refused
-from tessera.core.errors import NotFound
 from tessera.core.text.safe_text import shortened, visible
 from tessera.landing.gates import excerpts, findings
 from tessera.landing.gates.experiments import Experiments, Judgement
@@ -26,12 +25,12 @@ from tessera.landing.gates.findings import Finding, Rule, describe, fingerprint,
 from tessera.landing.gates.inspection import Inspection
 from tessera.landing.lifecycle import checkpoint, team_tasks
 from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome
-from tessera.landing.lifecycle.work import returned_in, stored_output, work_in
+from tessera.landing.lifecycle.work import work_in
 from tessera.landing.merging.branch_check import BranchCheck, flagged_if_silent
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.merged_bases import own_start
 from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX
-from tessera.queue.models import Question, TaskView
+from tessera.queue.models import Question
 from tessera.repository import transcript
 from tessera.repository.checks.checker import label_for
 from tessera.repository.checks.results import NAME_CHARS_MAX, CheckResult
@@ -55,7 +54,7 @@ def hold_at_gates(
     """
     if not repository.landing.gates:
         return None
-    answered = _gate_answers(candidate.context.handover.questions, candidate.context.lease.task_id)
+    answered = _gate_answers(team_tasks.own_questions(candidate.context))
     if answered and answered[-1].answer != ALLOW:
         return Refused(candidate.work.branch, "a person has refused it")
     tip = own_start(repository, candidate, tip)
@@ -169,16 +168,15 @@ def save_verdict(candidate: Candidate, verdict: findings.Verdict) -> bool:
 
 def inspection_of(repository: Repository, candidate: Candidate) -> Inspection:
     """Return the gates for a branch, which know the commits of its rounds that failed the check or CI."""
-    returned = returned_in(candidate.task.brief)
-    lineage = team_tasks.lineage_of(candidate.context.store, candidate.task) if returned else ()
-    earlier = filter(None, (returned, *(returned_in(task.brief) for task in lineage)))
+    returned = candidate.change.returned
+    earlier = (returned, *(work_in(each.output) for each in candidate.rounds[:-1])) if returned else ()
     return Inspection(
         repository.clone.git,
         transcript.of(candidate.context).redactor,
         repository.landing.tests,
         ci=repository.uses_pull_requests,
         failed=list(filter(repository.obtain, returned.failed if returned else ())),
-        starts=[base for work in earlier for base in work.bases],
+        starts=[base for work in earlier if work for base in work.bases],
     )
 
 
@@ -206,8 +204,7 @@ def _hold(repository: Repository, candidate: Candidate, held_findings: set[Findi
     redactor = transcript.of(candidate.context).redactor
     lines = visible(lines.expandtabs(4))
     last_cause = candidate.causes[-1] if candidate.causes else None
-    earlier = (stored_output(candidate.context.store, task.task_id) for task, _ in _rounds(candidate))
-    outputs = [*filter(work_in, earlier), candidate.output]
+    outputs = [*filter(work_in, (each.output for each in candidate.rounds[:-1])), candidate.output]
     reasons = list(filter(None, map(_justification, outputs)))
     is_deliberate = bool(reasons) or last_cause in (Cause.TAKE_OVER, Cause.HAND_BACK)
     has_secret = any(each.rule is Rule.SECRET for each in held_findings)
@@ -249,32 +246,27 @@ def _approved(repository: Repository, candidate: Candidate) -> tuple[set[str], s
     A subject without a commit is from a release with other rules, whose fingerprints cannot be reproduced.
     Its approval covers the commit of its round.
     """
-    store = candidate.context.store
-    fingerprints = set()
-    commits = set()
-    for task, landing in _rounds(candidate):
-        for question in _gate_answers(store.handover(landing).questions, landing):
-            if (
-                question.answer == ALLOW
-                and question.subject
-                and question.subject.get("target") == repository.target
-            ):
-                fingerprints.add(question.subject["findings"])
-                if "commit" not in question.subject and (work := work_in(stored_output(store, task.task_id))):
-                    commits.add(work.commit)
-    return fingerprints, set(filter(repository.obtain, commits))
-
-
-def _gate_answers(questions: Sequence[Question], landing: str) -> list[Question]:
-    """Return the answered questions that the task `landing` has asked about findings."""
-    of_landing = (
-        question for question in questions if (question.task_id, question.purpose) == (landing, "landing")
+    answers = _gate_answers(candidate.all_questions())
+    allowed = [
+        each for each in answers if each.answer == ALLOW and each.subject.get("target") == repository.target
+    ]
+    old_tasks = {each.task_id for each in allowed if "commit" not in each.subject}
+    rounds = (
+        each for each in candidate.rounds if old_tasks & {each.task_id, derived_id("land", each.task_id)}
     )
+    commits = (work.commit for each in rounds if (work := work_in(each.output)))
+    return {each.subject["findings"] for each in allowed}, set(filter(repository.obtain, commits))
+
+
+def _gate_answers(questions: Sequence[Question]) -> list[Question]:
+    """Return the answered questions about findings."""
     # Other requests for approval have the same purpose. Only those from `_hold` have "findings".
     return [
         question
-        for question in of_landing
-        if "findings" in (question.subject or {}) and question.answer is not None
+        for question in questions
+        if question.purpose == "landing"
+        and "findings" in (question.subject or {})
+        and question.answer is not None
     ]
 
 
@@ -327,14 +319,5 @@ def _check_tree(
 
 
 def _verdicts(candidate: Candidate) -> list[findings.Verdict]:
-    store = candidate.context.store
-    return [findings.verdict_in(store.handover(landing).checkpoint) for _, landing in _rounds(candidate)]
-
-
-def _rounds(candidate: Candidate) -> Iterator[tuple[TaskView, str]]:
-    """Yield the task of each round of a branch with the id of its landing, oldest first."""
-    store = candidate.context.store
-    for task in team_tasks.lineage_of(store, candidate.task):
-        with suppress(NotFound):
-            yield task, store.task(team_tasks.landing_id(task.task_id), follow=True).task_id
-    yield candidate.task, candidate.context.lease.task_id  # its id can stem from before a requeue
+    earlier = [findings.verdict_in(each.landing) for each in candidate.rounds[:-1]]
+    return [*earlier, findings.read_verdict(candidate.context)]

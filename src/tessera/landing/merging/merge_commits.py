@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from tessera.changes.change import Cause, Work
 from tessera.changes.git_history.presence import SOURCE_TRAILER
-from tessera.changes.names import Cause
 from tessera.changes.problems import Kind
 from tessera.landing.gates import findings
 from tessera.landing.lifecycle.commit_message import (
@@ -23,7 +23,6 @@ from tessera.landing.lifecycle.commit_message import (
     without_ci_markers,
 )
 from tessera.landing.lifecycle.outcomes import NeedsChanges
-from tessera.landing.lifecycle.work import Work
 from tessera.landing.merging import merged_bases
 from tessera.landing.merging.candidate import Candidate
 from tessera.repository.blockers import Blocked
@@ -95,7 +94,7 @@ class History:
             trailers = [*trailers_of(message), *sources]
             # The first commits of repaired work did not work, and one title needs one commit.
             # A rebase would also copy the commits of a merged base.
-            is_one_commit = candidate.causes or "title" in candidate.context.lease.brief or bases
+            is_one_commit = candidate.causes or _given_title(candidate) or bases
             rebased = (
                 self._rebase(worktree(), onto, f"{start}..{work.commit}", tree, trailers)
                 if strategy == "rebase" and not is_one_commit
@@ -214,8 +213,13 @@ def message_of(candidate: Candidate) -> str:
     agent's final reply. A title that a workflow has given to `land` replaces the subject.
     """
     answer = candidate.answer
-    message = candidate.work.message or compose(candidate.title, [answer], [("Task", candidate.task.task_id)])
+    message = candidate.work.message or compose(candidate.title, [answer], [("Task", candidate.change_id)])
     if tests := findings.read_verdict(candidate.context).behavior:
         message = with_trailers(message, [(findings.BEHAVIOR_TRAILER, tests)])
-    title = candidate.context.lease.brief.get("title")
+    title = _given_title(candidate)
     return without_ci_markers(with_subject(message, title) if title else message)
+
+
+def _given_title(candidate: Candidate) -> str:
+    """Return the title that a workflow has given to `land`, or ""."""
+    return candidate.context.lease.brief.get("title", "") if candidate.change.source else ""

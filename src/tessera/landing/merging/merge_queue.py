@@ -24,8 +24,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.changes.calls import call_in
-from tessera.changes.names import Cause
+from tessera.changes.change import Cause
 from tessera.changes.problems import Kind
 from tessera.changes.stored import Advance, Checked, Landed
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
@@ -133,8 +132,6 @@ class MergeQueue:
             self._suspects.discard(candidate)
         if isinstance(result, Exception):
             raise result
-        if isinstance(result, NeedsChanges) and not team_tasks.is_held(candidate.context):
-            return Postponed()  # a cancelled landing must not start an agent
         return result
 
     def fails_early(
@@ -185,7 +182,7 @@ class MergeQueue:
         return result
 
     def _waiting(self) -> list[Candidate]:
-        """Return the waiting branches, in the order in which this worker claimed their merge tasks."""
+        """Return the waiting branches, in the order in which this worker claimed their tasks."""
         waiting = [c for c, result in self._results.copy().items() if result is None and not c.is_withdrawn]
         return sorted(waiting, key=lambda candidate: candidate.context.lease.claimed_at)
 
@@ -458,8 +455,7 @@ class MergeQueue:
             if batch.result:
                 tested = check_gaps.report(self._repository, base, commit, batch.result)
                 advance = msgspec.structs.replace(advance, tested=tested)
-            if call_in(candidate.task.brief).change:
-                advance = destinations.with_files(self._repository.clone.git, advance)
+            advance = destinations.with_files(self._repository.clone.git, advance)
             destinations.save_advance(candidate.context, advance)
             base = commit
         if lost := [each for each in group if not destinations.announce_move(each.context, batch.tips[each])]:

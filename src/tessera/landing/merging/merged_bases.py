@@ -11,9 +11,9 @@ import os
 from functools import lru_cache
 from typing import Final
 
+from tessera.changes.change import Work
 from tessera.changes.git_history import reflog
 from tessera.changes.git_history.reader import Reader
-from tessera.landing.lifecycle.work import Work
 from tessera.landing.merging.candidate import Candidate
 from tessera.repository.git.checkout import BRANCH_PREFIXES, HEADS
 from tessera.repository.git.command import Git, joined

@@ -1,8 +1,8 @@
-"""Run one merge task: get the branch reviewed if required, merge it, and act on the outcome.
+"""Land one change: get its branch reviewed if required, merge it, and report the outcome.
 
-A merge task is also called a *landing*, and its branch is a `Candidate`. Its `brief` (input) names the
-agent's task. An attempt ends in one of four ways: the branch is merged or refused, it is sent back to an
-agent for another *round*, the task is released to run later, or it *parks* until a person answers a question.
+The branch is a `Candidate`. An attempt ends in one of four ways: the change is delivered or rejected, it is
+sent back to an agent for another *round*, its task is released to run later, or that *parks* until a person
+answers a question.
 """
 
 from __future__ import annotations
@@ -11,27 +11,24 @@ import os
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 import msgspec
 
-from tessera.changes.calls import call_in
-from tessera.changes.competing_attempts import Attempts
+from tessera.changes import events
+from tessera.changes.change import Cause, Ending, Work
 from tessera.changes.failures import LINE_CHARS_MAX, failure_line
-from tessera.changes.names import RETURNED, Cause, derived_id
 from tessera.changes.problems import Kind
-from tessera.changes.stored import Accepted, Excerpt, Landed, Refused, SentBack
+from tessera.changes.stored import Accepted, Excerpt, Landed, Refused
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
-from tessera.core.names import CALL_KIND
-from tessera.core.states import state_word
 from tessera.core.text.money import amount_text, total_text
 from tessera.core.text.safe_text import visible
 from tessera.landing.dependencies.earlier_work import missing, starting_point
 from tessera.landing.gates import check_definition, excerpts, findings
 from tessera.landing.gates.inspection import Inspection
-from tessera.landing.lifecycle import checkpoint, delivery, resolution, team_tasks
-from tessera.landing.lifecycle.commit_message import summary_of
+from tessera.landing.lifecycle import checkpoint, delivery, held_change, team_tasks
+from tessera.landing.lifecycle.commit_message import HAS_CONFLICTS, RESOLVES_CONFLICTS, summary_of
 from tessera.landing.lifecycle.outcomes import (
     Held,
     NeedsApproval,
@@ -40,18 +37,10 @@ from tessera.landing.lifecycle.outcomes import (
     Postponed,
     Redundant,
 )
-from tessera.landing.lifecycle.work import (
-    Returned,
-    Work,
-    returned_in,
-    stored_output,
-    title_of,
-    work_in,
-)
 from tessera.landing.merging import destinations, merged_bases, rival_attempts
-from tessera.landing.merging.candidate import Candidate, with_reply
+from tessera.landing.merging.candidate import REDUNDANT_KEY, Candidate, load, with_reply
 from tessera.landing.merging.destinations import Destination
-from tessera.queue.models import Lease
+from tessera.landing.provenance.attester import Attester
 from tessera.repository import blockers, transcript
 from tessera.repository.blockers import Blocked
 from tessera.repository.git import provenance
@@ -64,12 +53,10 @@ from tessera.repository.sandbox.blocked_hosts import HostsNeeded
 from tessera.repository.workspace import manifests
 from tessera.worker import Context, Failed, Park, Release
 from tessera.worker.outages import wait_out_outages
+from tessera.worker.outcomes import HandOn
 
-SENT_BACK_MAX: Final = 5  # after this many times the landing fails; requeueing it allows one more
+SENT_BACK_MAX: Final = 5  # after this many times the task fails; a retry allows one more
 QUESTION_CHARS_MAX: Final = 1_500
-_REDUNDANT: Final = "redundant"  # a key in the landing's checkpoint
-# Earlier releases merged locally first, and failed with this text if the push was then rejected.
-_RELEASED_PUSH_ERROR: Final = "has not taken it"
 EXCERPTS_LOGGED_MAX: Final = 3
 MANIFESTS_MAX: Final = 10
 
@@ -143,12 +130,12 @@ class Pipeline:
         stages: Sequence[Stage],
         target: MergeTarget,
         say: Callable[[str], object],
-        attest: Callable[[Candidate, Landed], None],
+        attester: Attester,
         hold: Hold,
         *,
         quiet: bool = False,
     ) -> None:
-        """Create the pipeline. `attest` is called after each merge to record its provenance.
+        """Create the pipeline. `attester` records the provenance of each merge.
 
         With `quiet`, successful merges are not printed.
         """
@@ -156,24 +143,14 @@ class Pipeline:
         self._stages = stages
         self._target = target
         self._say = say
-        self._attest = attest
+        self._attester = attester
         self._hold = hold
         self._quiet = quiet
 
-    def __call__(self, lease: Lease, context: Context) -> Any:
-        """Try to merge the leased task's branch, and return the merge outcome as a dict.
-
-        If the merge has to wait, return a `Release` object (retry later) or a `Park` object (ask a person).
-        """
+    def __call__(self, context: Context) -> HandOn | Release | Park:
+        """Try to merge the branch of the change that is held, and return the handler's outcome."""
         wait_out_outages(context)
-        candidate = _candidate(lease, context)
-        chain = team_tasks.chain_of(context.store, candidate.task.task_id)
-        newest_round = chain.tasks[-1] if chain else candidate.task
-        # The next round may exist already: a person started it, or an attempt that then crashed.
-        if newest_round.task_id != candidate.task.task_id and (returned := returned_in(newest_round.brief)):
-            blockers.resolve(context)
-            next_id = derived_id(f"again{len(candidate.causes) + 1}", returned.task)
-            return msgspec.to_builtins(SentBack(next_id, returned.branch, returned.why))
+        candidate = load(context)
         context.shows_life(lambda: True)  # every step has its own time limit
         state = self._repository.clone.state
         blocked_hosts.apply_answers(context, state)
@@ -195,8 +172,7 @@ class Pipeline:
         except HostsNeeded as needed:
             return blocked_hosts.ask(context, needed, state, self._say)
         except Blocked as blocked:
-            change = call_in(candidate.task.brief).change
-            if self._repository.toward(change).target != self._repository.target:
+            if self._repository.toward(candidate.change.assignment.merge).target != self._repository.target:
                 return Release()  # the branch has just been renamed
             return blockers.report(context, blocked, f"cannot land yet: {candidate.title}", self._say)
         except GitKilled:
@@ -209,35 +185,34 @@ class Pipeline:
 
     def _accept(self, candidate: Candidate) -> Outcome:
         """Get a task that changed nothing accepted, and then tick its checkbox in its Markdown plan."""
-        if team_tasks.UNCHANGED in candidate.context.lease.brief:  # it needs no acceptance
-            return self._target.land(candidate)
         decision: Outcome = Accepted(None)
         if not candidate.is_redundant or self._repository.landing.gates:
-            decision = delivery.decide(candidate.context, candidate.task, candidate.title, candidate.output)
+            decision = delivery.decide(candidate)
         if isinstance(decision, Accepted) and self._repository.landing.tick:
             ticking = replace(candidate, work=Work(branch="", commit=starting_point(self._repository)))
             ticked = self._target.land(ticking)
             if not isinstance(ticked, Landed):
                 return ticked
-            self._attest(ticking, ticked)
+            self._attester.record(ticking, ticked)
         return decision
 
-    def _conclude(self, candidate: Candidate, outcome: Outcome) -> Any:
-        """Act on `outcome`, and return the handler's result: the task's output, a `Release` or a `Park`."""
+    def _conclude(self, candidate: Candidate, outcome: Outcome) -> HandOn | Release | Park:
+        """Act on `outcome`, and return the handler's result."""
         if isinstance(outcome, Redundant):
             self._say(
                 f"nothing to land: {candidate.title}: {self._repository.target} already has its changes"
             )
-            checkpoint.save(candidate.context, _REDUNDANT, True)  # an answer counts even if the target moves
+            checkpoint.save(
+                candidate.context, REDUNDANT_KEY, True
+            )  # an answer counts even if the target moves
             outcome = self._accept(replace(candidate, is_redundant=True))
         if isinstance(outcome, NeedsChanges) and outcome.conflicts:
             outcome = self._hold(candidate, outcome.conflicts) or outcome
         if isinstance(outcome, Postponed):
             return Release(outcome.seconds)
         if isinstance(outcome, Landed):
-            if not candidate.is_unchanged:
-                outcome = _with_worth_reading(outcome, self._repository, candidate)
-            self._attest(candidate, outcome)
+            outcome = _with_worth_reading(outcome, self._repository, candidate)
+            self._attester.record(candidate, outcome)
         blockers.resolve(candidate.context)
         match outcome:
             case NeedsApproval(question, purpose, subject, answer_schema, notice):
@@ -246,110 +221,66 @@ class Pipeline:
                     question[:QUESTION_CHARS_MAX], None, answer_schema or ANSWER_SCHEMA, purpose, subject
                 )
             case NeedsChanges():
-                return self._send_back(candidate, outcome)
+                return held_change.report(self._sent_back(candidate, outcome))
+            case Refused():
+                self._say(f"will not land: {candidate.title}: {outcome.why}")
+                return held_change.report(events.Stopped(Ending.REJECTED, outcome.why))
             case Accepted():
                 self._say(f"accepted without changes: {candidate.title}")
                 if candidate.work.branch:
-                    self._clean_up(candidate, None, team_tasks.attempts_of(candidate.task))
-            case Refused():
-                self._say(f"will not land: {candidate.title}: {outcome.why}")
-            case Landed() if not candidate.is_unchanged:
-                task_ids = resolution.landed_with(candidate.context.store, candidate.task)
-                Attempts(candidate.context.store, candidate.task).drop_rivals()
-                self._clean_up(candidate, outcome, task_ids)
-                if candidate.work.includes and not outcome.left_out:
-                    _withdraw_included_reviews(candidate)
-                if not self._quiet:
-                    self._say(_landed_line(candidate, outcome, task_ids))
-        return msgspec.to_builtins(outcome)
+                    self._delete_branches(candidate, candidate.task_ids)
+                return held_change.report(events.Accepted(outcome.accepted_by), then=self._attester.finish)
+        assert isinstance(outcome, Landed)
+        self._clean_up(candidate, outcome)
+        return held_change.report(events.Merged(outcome), then=self._attester.finish)
 
-    def _send_back(self, candidate: Candidate, needs: NeedsChanges) -> Any:
-        """Return the work to an agent, and return this task's output. Fail after too many rounds."""
+    def _sent_back(self, candidate: Candidate, needs: NeedsChanges) -> events.SentBack:
+        """Return the event that gives the work back to an agent. Fail after too many rounds."""
         why = transcript.current().redact(needs.why)
         cause = needs.cause
-        work = candidate.work
-        context = candidate.context
         causes = candidate.causes
         is_at_limit = cause is Cause.MERGE_QUEUE and causes.count(cause) >= SENT_BACK_MAX
-        if is_at_limit and context.store.task(context.lease.task_id).requeued_from is None:
+        if is_at_limit and not held_change.is_retry_of_phase(candidate.context):
             if len(why) > LINE_CHARS_MAX:  # displays keep only the start and the end
                 why = "\n".join([failure_line(why), *why.splitlines()[1:]])
             raise Failed(
                 f"the work was sent back to an agent {len(causes)} times and still cannot land: {why}",
                 retry=False,
             )
-        earlier = returned_in(candidate.task.brief)
-        failed = (needs.commit or work.commit,) if needs.has_failed else ()
-        returned = Returned(
-            **msgspec.structs.asdict(work) | {"message": "", "commit": needs.commit or work.commit},
-            pull_request=needs.pull_request or (earlier.pull_request if earlier else None),
-            why=why,
-            times=len(causes) + 1,
-            causes=(*causes, cause),
-            requests=earlier.requests if earlier else (),
-            failed=(earlier.failed if earlier else ()) + failed,
-            task=team_tasks.attempts_of(candidate.task)[0],
-            summary=earlier.summary if earlier else summary_of(candidate.answer),
-        )
-        locks = context.lease.brief.get("alone", [])
-        output = msgspec.to_builtins(
-            SentBack(derived_id(f"again{returned.times}", returned.task), work.branch, why)
-        )
-        if candidate.task.kind == CALL_KIND:  # its workflow starts the next round
-            output[RETURNED] = msgspec.to_builtins(returned)
-        else:
-            round_id = team_tasks.send_back(context.store, candidate.task, returned, candidate.title, locks)
-            team_tasks.pass_on_cancellation(context, round_id)
+        record = needs.pull_request
+        if needs.conflicts or (
+            cause is Cause.PULL_REQUEST and record and record.purpose == RESOLVES_CONFLICTS
+        ):
+            checkpoint.save(candidate.context, HAS_CONFLICTS, True)
         self._say(f"sent back to an agent: {candidate.title}: {failure_line(why)}")
-        return output
+        summary = summary_of(candidate.answer)
+        return events.SentBack(why, cause, summary, needs.commit, record, needs.has_failed)
 
-    def _clean_up(self, candidate: Candidate, landed: Landed | None, task_ids: Iterable[str]) -> None:
-        """Delete the agents' branches for `task_ids`, keeping any that have unmerged commits.
+    def _clean_up(self, candidate: Candidate, landed: Landed) -> None:
+        """Delete the branches of landed work, also those of failed and interrupted attempts, and report it."""
+        branches = self._repository.branches
+        task_ids = [candidate.change_id, *candidate.task_ids]
+        is_call = candidate.change.source is not None  # its subtasks land with it
+        subtasks = delivery.subtasks(candidate.context.store, candidate.task) if is_call else ()
+        with_subtasks = [*task_ids, *(task_id for each in subtasks for task_id in each.task_ids)]
+        self._delete_branches(candidate, with_subtasks)
+        for task_id in set(task_ids):
+            for name, tip in branches.of_task(name_of(task_id)).items():
+                branches.delete_attempt(name, tip)
+        if candidate.work.includes and not landed.left_out:
+            _withdraw_included_reviews(candidate)
+        if not self._quiet:
+            self._say(_landed_line(candidate, landed, with_subtasks))
 
-        Once work has landed, the failed and interrupted attempts at it are deleted too.
-        """
+    def _delete_branches(self, candidate: Candidate, task_ids: Iterable[str]) -> None:
+        """Delete the agents' branches for `task_ids`, keeping any that have unmerged commits."""
         branches = self._repository.branches
         work = candidate.work
         names = {work.branch} if branches.is_task_branch(work.branch) else set()
-        for task_id in task_ids:
+        for task_id in set(task_ids):
             names |= branches.of_task(name_of(task_id)).keys()
         for name in names:
             branches.delete(name, if_part_of=work.commit)
-        for task in team_tasks.lineage_of(candidate.context.store, candidate.task) if landed else ():
-            for name, tip in branches.of_task(name_of(task.task_id)).items():
-                branches.delete_attempt(name, tip)
-        if landed and landed.pushed_to:  # this push included whatever an earlier release failed to push
-            store = candidate.context.store
-            queue = candidate.context.lease.queue
-            with suppress(TesseraError):  # the key may not dismiss tasks
-                dead = store.find_tasks(
-                    queue=queue, state="dead", error=_RELEASED_PUSH_ERROR, unresolved=True
-                )
-                store.dismiss_tasks(task.task_id for task in dead.tasks)
-
-
-def _candidate(lease: Lease, context: Context) -> Candidate:
-    """Load the branch that the leased merge task should merge. Raise `Failed` if there is none."""
-    store = context.store
-    task = store.task(lease.brief["task"])
-    if task.state != "done":
-        task = store.task(task.task_id, follow=True)
-    output = next((done.output for done in lease.dependencies if done.task_id == task.task_id), None)
-    if output is None:  # an earlier release requeued landings without their dependency
-        output = stored_output(store, task.task_id)
-    work = work_in(
-        {"commit": lease.brief[team_tasks.UNCHANGED]} if team_tasks.UNCHANGED in lease.brief else output
-    )
-    if work is None and delivery.is_empty(output):
-        work = Work(branch="", commit="")
-    if work is None or not isinstance(output, dict):
-        raise Failed(
-            f"nothing to merge: {task.task_id} is {state_word(task.state)} and has not submitted a commit"
-        )
-    title = title_of(context.handover.title.removeprefix(team_tasks.TITLE_PREFIX), task.brief) or task.task_id
-    return Candidate(
-        task, output, work, title, context, is_redundant=bool(checkpoint.read(context, _REDUNDANT))
-    )
 
 
 def _landed_line(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) -> str:
@@ -357,7 +288,7 @@ def _landed_line(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) 
     output = candidate.output
     files = landed.file_count or output.get("file_count") or len(output.get("files") or ())
     costs: list[float | None] = []
-    for task_id in {*task_ids, *map(team_tasks.landing_id, task_ids), candidate.context.lease.task_id}:
+    for task_id in set(task_ids):
         with suppress(TesseraError):
             costs += [job.cost_usd for job in candidate.context.store.jobs(task_id, limit=PAGE_MAX).jobs]
     amount = amount_text(sum(filter(None, costs)))
@@ -396,7 +327,7 @@ def _with_worth_reading(landed: Landed, repository: Repository, candidate: Candi
         names = (visible(os.fsencode(name).decode(errors="replace")) for name in files)
         landed = msgspec.structs.replace(landed, dependency_files=tuple(names))
         if not landed.head:  # a pull request's span already starts at its base
-            target = repository.toward(call_in(candidate.task.brief).change)
+            target = repository.toward(candidate.change.assignment.merge)
             before = merged_bases.own_start(target, candidate, before)
         verdict = findings.read_verdict(candidate.context)
         if not verdict.lost and not any(map(check_definition.may_check, git.changed_files(before, after))):

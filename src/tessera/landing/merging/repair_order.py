@@ -1,7 +1,7 @@
 """Keep the line of branches that conflict on the same files, so that each is repaired only once.
 
 A *repair* is an agent's pass over a branch to resolve its conflicts. `schedule.ahead_of` decides who waits.
-The line is in the memory of the *lander*, the worker that runs the merge tasks (*landings*). A landing that
+The line is in the memory of the *lander*, the merge worker. A branch that
 waits saves its place and the one ahead of it, from which another lander rebuilds the line. A lost place can
 only cost an extra repair.
 
@@ -20,14 +20,14 @@ from zlib import crc32
 
 import msgspec
 
-from tessera.changes.calls import call_in
-from tessera.changes.stored import SentBack
+from tessera.changes.change import Ending, Phase
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
-from tessera.core.limits import SECOND_US
+from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.core.task_addresses import sender_of
 from tessera.core.text.safe_text import shortened
 from tessera.core.timestamps import instant_us
-from tessera.landing.lifecycle import checkpoint, team_tasks
+from tessera.landing.lifecycle import checkpoint, workflow_steps
 from tessera.landing.lifecycle.outcomes import Postponed
 from tessera.landing.merging import rival_attempts
 from tessera.landing.merging.candidate import Candidate
@@ -52,15 +52,15 @@ class Repairs:
         self._runtime = runtime
         self._say = say
         self._has_agents = has_agents
-        self._line: dict[str, Place] = {}  # by the id of the user's task
-        self._postponed: dict[str, str] = {}  # the id of the waiting landing, likewise
+        self._line: dict[str, Place] = {}  # by the id of the change
+        self._postponed: dict[str, str] = {}  # the id of the waiting task, likewise
         self._recall_at_us = 0
         self._lock = threading.Lock()
 
     def hold(self, candidate: Candidate, conflicts: Sequence[str] = ()) -> Postponed | None:
         """Return None if a branch may land, or be repaired if it has `conflicts`. Otherwise postpone it."""
         context = candidate.context
-        task_id = team_tasks.attempts_of(candidate.task)[0]
+        task_id = candidate.change_id
         stored = context.handover.checkpoint
         saved = msgspec.convert(stored.get(_KEY, []) if isinstance(stored, dict) else [], list[Place])
         with self._lock:
@@ -114,22 +114,27 @@ class Repairs:
     def _is_advancing(self, task_id: str) -> bool:
         """Return True if a branch is on its way to land, and needs no more from a person than a review."""
         store = self._store
-        chain = team_tasks.chain_of(store, task_id)
-        if chain is not None:
-            last = chain.last
-            is_recent = self._runtime.now_us() - instant_us(last.updated_at) < UNCLAIMED_US
-            if last.state == "done" and isinstance(chain.outcome, SentBack | None) and not chain.has_expired:
+        if found := workflow_steps.newest(store, task_id):
+            task = found.task
+            change = found.change
+            is_recent = self._runtime.now_us() - instant_us(task.updated_at) < UNCLAIMED_US
+            if change.ending is Ending.KEPT:
                 return is_recent  # a workflow starts the next step
-            if last.state in ("ready", "leased", "waiting"):
-                purposes = {each.purpose for each in store.questions(last.task_id, open=True).questions}
-                if purposes or last.state == "waiting":
-                    # A lead's user may be away, and has not asked to see the other changes.
-                    return purposes == {"review"} and not call_in(chain.tasks[-1].brief).change
-                return bool(
-                    self._has_agents or is_recent or chain.landing or store.backlog(last.queue).leased
-                )
+            if not found.has_ended:
+                purposes = {each.purpose for each in store.questions(task.task_id, open=True).questions}
+                if purposes or task.state == "waiting":
+                    # The user of an agent that has sent it may be away, and has not asked to see the others.
+                    return purposes == {"review"} and not sender_of(task.labels)
+                is_landing = change.phase is Phase.LANDING
+                return self._has_agents or is_recent or is_landing or self._agent_runs_in(task.queue)
         self._line.pop(task_id, None)
         return False
+
+    def _agent_runs_in(self, queue: str) -> bool:
+        leased = [task.task_id for task in self._store.tasks(queue, "leased", limit=PAGE_MAX).tasks]
+        return bool(
+            leased and self._store.code_changes(task_ids=leased, phase=Phase.WORKING, limit=1).changes
+        )
 
 
 def _hashed(files: Iterable[str]) -> frozenset[int]:

@@ -1,6 +1,6 @@
 """Make merge workers (landers) take turns, so that only one at a time works on a queue.
 
-A worker does not claim a merge task while another worker holds one. If two workers claim at the same moment,
+A worker does not claim a branch to land while another worker holds one. If two workers claim at the same moment,
 at least one sees the other's lease before it starts merging, and backs off.
 """
 
@@ -13,13 +13,17 @@ from concurrent.futures import Future, InvalidStateError
 from contextlib import contextmanager, suppress
 from typing import Final
 
+from tessera.changes.change import Phase
+from tessera.changes.lookups import all_changes
+from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.task_addresses import recipient_of
 from tessera.core.timestamps import instant_us
 from tessera.landing.lifecycle import team_tasks
 from tessera.library import Tessera
+from tessera.models import FoundTask
+from tessera.queue.models import TaskView
 from tessera.repository.blockers import BACKOFF_SECONDS_MAX
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.worker import Stopped
@@ -49,7 +53,7 @@ class Turns:
         self._claimed = Future[None]()  # completed from a handler's thread
 
     async def may_claim(self) -> float:
-        """Return 0 if the worker may claim a merge task now, or else the seconds to wait.
+        """Return 0 if the worker may claim a task now, or else the seconds to wait.
 
         Only one merge worker may be active at a time. Polling of an empty queue is throttled.
         """
@@ -84,18 +88,26 @@ class Turns:
             self._checking.release()
 
     def other_lander(self) -> bool:
-        """Return True if another worker holds an unexpired lease on a merge task."""
+        """Return True if another worker holds an unexpired lease on a task that this one could claim."""
         now_us = self._runtime.now_us()
-        addresses = self._spec.addresses
         # If this key cannot list tasks, only the atomic update of the target keeps landers apart.
         with suppress(Forbidden, ScopeDenied):
             return any(
                 task.worker != self._spec.name and task.expires_at and instant_us(task.expires_at) > now_us
-                for queue in self._queues
-                for task in self._store.find_tasks(queue=queue, state="leased", limit=PAGE_MAX).tasks
-                if not addresses or recipient_of(task.labels) in addresses  # not another repository's
+                for task in self._leased()
             )
         return False
+
+    def _leased(self) -> Iterator[TaskView | FoundTask]:
+        addresses = self._spec.addresses
+        for queue in self._spec.queues:
+            for found in all_changes(self._store, queue, phase=Phase.LANDING, unfinished=True):
+                address = found.change.assignment.merge.lander or DEFAULT_LANDER
+                is_own = not addresses or address in addresses  # not another repository's
+                if is_own and found.task.state == "leased":
+                    yield found.task
+        for queue in () if addresses else self._queues:  # the tasks of workflows have no address
+            yield from self._store.find_tasks(queue=queue, state="leased", limit=PAGE_MAX).tasks
 
     def wait_for_more(self, waiting: Callable[[], int]) -> None:
         """Wait briefly for more finished branches, so that they can be tested together.
@@ -117,7 +129,7 @@ class Turns:
                 return
 
     def recall(self, task_ids: Sequence[str], waiting: Callable[[], list[str]]) -> list[str]:
-        """End the delays of blocked merge tasks, and wait until they are back or the batch is full.
+        """End the delays of blocked tasks, and wait until they are back or the batch is full.
 
         `waiting` returns the ids of the tasks in the merge queue. Return its last result.
         """

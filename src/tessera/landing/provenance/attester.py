@@ -1,6 +1,7 @@
 """Build, sign and publish a provenance statement for each merge: its task, agent, checks and approvals.
 
-The unsigned statement is saved to an outbox directory before the merge task ends, so a crash cannot lose it.
+The unsigned statement is saved to an outbox directory before the task ends, so a crash cannot lose it. It
+waits there for the receipt of the task's result.
 If signing or publishing fails, the merge still completes and the failed step is retried later.
 
 A `Candidate` is the agent's branch, and `Landed` says where it was merged. A *round* is one pass of an agent
@@ -15,27 +16,29 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
-from tessera.changes.calls import call_in
+from tessera.changes.change import Cause
 from tessera.changes.git_history.presence import SOURCE_TRAILER
-from tessera.changes.names import Cause
+from tessera.changes.lookups import find_change
+from tessera.changes.models import Round
 from tessera.changes.problems import Kind
 from tessera.changes.stored import Landed
-from tessera.core.errors import InvalidRequest
+from tessera.core.errors import NotFound, TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.core.states import ENDED_STATES
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.timestamps import rfc3339_uncached
-from tessera.landing.lifecycle import commit_message, team_tasks
+from tessera.landing.lifecycle import commit_message, pull_request_state
 from tessera.landing.lifecycle.commit_message import trailers_of
-from tessera.landing.lifecycle.work import Work, returned_in, stored_output, work_in
+from tessera.landing.lifecycle.work import work_in
 from tessera.landing.merging import destinations, merged_bases
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.provenance import archive, statement
 from tessera.landing.provenance.statement import Approval, Method, Predicate, Receipt, Run, Statement, Task
 from tessera.library import Tessera
-from tessera.queue.models import TaskView
 from tessera.repository import transcript
 from tessera.repository.blockers import Blocked
 from tessera.repository.config import FILE
@@ -45,14 +48,28 @@ from tessera.repository.git.repository import Repository
 
 RETRY_SECONDS: Final = 60
 _OUTBOX: Final = "tessera-statements"  # in the checkout's git directory, which `down --undo` keeps
+_DRAFT: Final = ".draft"  # the suffix of a `_Draft` in the outbox
 _FORMAT: Final = "--format=%H%x00%an <%ae>%x00%at%x00%cn <%ce>%x00%ct%x00%B"
+
+
+class _Draft(msgspec.Struct, frozen=True):
+    """A statement that lacks only the receipt of the task `task_id`."""
+
+    statement: Statement
+    task_id: str | None
 
 
 class Attester:
     """Saves, signs and publishes a provenance statement for each merge that a merge worker makes."""
 
     def __init__(
-        self, repository: Repository, say: Callable[[str], object], runtime: Runtime, *, publishes: bool
+        self,
+        repository: Repository,
+        store: Tessera,
+        say: Callable[[str], object],
+        runtime: Runtime,
+        *,
+        publishes: bool,
     ) -> None:
         """Set up the signing of a provenance statement (an audit record) for each merge.
 
@@ -60,6 +77,7 @@ class Attester:
         `repository` has no remote, they go to a local branch of that name.
         """
         self._repository = repository
+        self._store = store
         self._git = repository.checkout.git
         self._outbox = repository.checkout.git_dir / _OUTBOX
         self._say = say
@@ -71,7 +89,7 @@ class Attester:
         self._retry_at_us: int | None = 0  # at first, because an earlier process may have left work
 
     def record(self, candidate: Candidate, landed: Landed) -> None:
-        """Save the provenance statement for a merge, then try to sign and publish it.
+        """Save the provenance statement for a merge. Call `finish` once its task has ended.
 
         Raise `Blocked` if the statement cannot be saved.
         """
@@ -79,17 +97,21 @@ class Attester:
             return
         now = rfc3339_uncached(self._runtime.now_us())
         try:
-            statement = _statement_for(self._repository, candidate, landed, now)
-            if statement is None:
+            draft = _draft_for(self._repository, candidate, landed, now)
+            if draft is None:
                 return
             self._outbox.mkdir(exist_ok=True)
-            file = self._outbox / archive.file_name(landed.landed, statement.predicate.task.id)
-            write_atomically(file, msgspec.json.encode(statement))
+            file = self._outbox / archive.file_name(landed.landed, candidate.change_id)
+            write_atomically(file.with_suffix(_DRAFT), msgspec.json.encode(draft))
         except (GitError, OSError) as error:
             message = f"the work has landed as {landed.landed[:12]}, but its statement cannot be saved"
             raise Blocked(Kind.SETUP, f"{message}: {error}") from error
+        self._retry_at_us = self._runtime.elapsed_us() + RETRY_SECONDS * SECOND_US  # if the lease is lost
+
+    def finish(self) -> None:
+        """Try to sign and publish the statements of the tasks that have ended."""
         with self._lock:
-            if file.exists():  # otherwise another thread of the batch has dealt with it
+            if any(self._outbox.glob(f"*{_DRAFT}")):  # otherwise another thread of the batch has done so
                 self._flush()
 
     @property
@@ -112,10 +134,11 @@ class Attester:
         self._retry_at_us = None
         try:
             with locked(self._repository.clone.state / "provenance.lock"):
+                self._add_receipts()
                 self._sign()
                 step = "publish"
                 self._publish()
-        except (GitError, GitKilled, InvalidRequest, OSError) as error:
+        except (GitError, GitKilled, OSError, TesseraError) as error:
             self._retry_at_us = self._runtime.elapsed_us() + RETRY_SECONDS * SECOND_US
             warning = (
                 f"warning: cannot {step} the provenance of landed work. Tessera retries every"
@@ -126,6 +149,20 @@ class Attester:
             self._last_warning = warning
         else:
             self._last_warning = ""
+
+    def _add_receipts(self) -> None:
+        for file in self._outbox.glob(f"*{_DRAFT}"):
+            draft = msgspec.json.decode(file.read_bytes(), type=_Draft)
+            receipt = None
+            with suppress(NotFound):  # the store is another one now
+                if draft.task_id and self._store.task(draft.task_id).state not in ENDED_STATES:
+                    self._retry_at_us = self._runtime.elapsed_us() + RETRY_SECONDS * SECOND_US
+                    continue
+                receipt = _receipt(self._store, draft.task_id) if draft.task_id else None
+            predicate = replace(draft.statement.predicate, receipt=receipt)
+            complete = replace(draft.statement, predicate=predicate)
+            write_atomically(file.with_suffix(".json"), msgspec.json.encode(complete))
+            file.unlink()
 
     def _sign(self) -> None:
         files = sorted(self._outbox.glob("*.json"))
@@ -155,9 +192,7 @@ class Attester:
             )
 
 
-def _statement_for(
-    repository: Repository, candidate: Candidate, landed: Landed, now: str
-) -> Statement | None:
+def _draft_for(repository: Repository, candidate: Candidate, landed: Landed, now: str) -> _Draft | None:
     """Build the provenance statement for the merge of `candidate`.
 
     Return None if the task changed nothing and no commit was made.
@@ -165,7 +200,6 @@ def _statement_for(
     git = repository.clone.git
     commit = landed.landed
     store = candidate.context.store
-    work = candidate.work
     redact = transcript.current().redact  # a command line can contain secrets
     runs = [
         Run(redact(checked.name), checked.result, checked.commit, checked.tree) for checked in landed.checked
@@ -186,23 +220,22 @@ def _statement_for(
     if candidate.is_unchanged and method == "found":
         return None
     # The statement does not vouch for the commits of a merged base.
-    target = repository.toward(call_in(candidate.task.brief).change)
+    target = repository.toward(candidate.change.assignment.merge)
     others_work = merged_bases.find(target, candidate, base) if base and method == "merge-queue" else []
     span = ("--topo-order", commit, "--not", base, *others_work) if base else ("--max-count=1", commit)
     (_, tree), *others = map(str.split, git.text("log", "--format=%H %T", *span, "--").splitlines())
-    task, source = _earlier_round(git, candidate, landed) if landed.left_out else (candidate.task, work)
-    contributions = (
-        commit_message.contributions(store, task, stored_output(store, task.task_id) or {}) if task else []
-    )
+    last = _earlier_round(git, candidate, landed) if landed.left_out else candidate.rounds[-1]
+    source = work_in(last.output) if last else None
+    found = find_change(store, last.task_id) if last else None
+    contributions = commit_message.contributions(store, found, last) if found and last else []
     author, continued_by, repaired_by = commit_message.roles(contributions)
     predicate = Predicate(
         method,
         landed.into,
         now,
-        Task(team_tasks.attempts_of(candidate.task)[0], candidate.task.queue, candidate.title),
+        Task(candidate.change_id, candidate.task.queue, candidate.title),
         commits=tuple(other for other, _ in others),
         source=source.commit if source and not candidate.is_unchanged else None,
-        receipt=_receipt(store, task) if task else None,
         agent=author.agent,
         model=author.model,
         continued_by=continued_by,
@@ -214,7 +247,7 @@ def _statement_for(
         approvals=_approvals(candidate, landed),
         left_out=landed.left_out,
     )
-    return statement.about(commit, tree, predicate)
+    return _Draft(statement.about(commit, tree, predicate), found.task.task_id if found else None)
 
 
 def _base_of_pull_request(git: Git, commit: str, head: str) -> str | None:
@@ -234,23 +267,21 @@ def _base_of_pull_request(git: Git, commit: str, head: str) -> str | None:
     return base
 
 
-def _earlier_round(git: Git, candidate: Candidate, landed: Landed) -> tuple[TaskView | None, Work | None]:
-    """Find the newest of the agent's commits that the merged pull request contains.
+def _earlier_round(git: Git, candidate: Candidate, landed: Landed) -> Round | None:
+    """Return the newest round whose commit the merged pull request contains, if any.
 
-    Use this when a person merged the pull request before the agent's final commit was pushed. Return the task
-    that produced the commit and that task's output, or `(None, None)` if none is found.
+    Use this when a person merged the pull request before the agent's final commit was pushed.
     """
-    store = candidate.context.store
-    for task in reversed(team_tasks.lineage_of(store, candidate.task)):
-        work = work_in(stored_output(store, task.task_id))
+    for each in reversed(candidate.rounds):
+        work = work_in(each.output)
         if work and landed.head and landed_as(git, work.commit, landed.head, *work.bases):
-            return task, work
-    return None, None
+            return each
+    return None
 
 
-def _receipt(store: Tessera, task: TaskView) -> Receipt | None:
-    result = next((result for result in store.results(task.task_id) if result.ok), None)
-    return Receipt(task.task_id, result.fencing_token, result.sha256, result.submitted_at) if result else None
+def _receipt(store: Tessera, task_id: str) -> Receipt | None:
+    result = next((result for result in store.results(task_id) if result.ok), None)
+    return Receipt(task_id, result.fencing_token, result.sha256, result.submitted_at) if result else None
 
 
 def _approvals(candidate: Candidate, landed: Landed) -> tuple[Approval, ...]:
@@ -294,16 +325,21 @@ def _contributors(repository: Repository, candidate: Candidate, landed: Landed, 
     person's.
     """
     git = repository.clone.git
-    store = candidate.context.store
+    states = (pull_request_state.read(each.landing) for each in candidate.rounds[:-1])
+    records = [*(state.record for state in states if state), *filter(None, [candidate.pull_request])]
     heads = [landed.head or base]
+    heads += [record.head for record in records if record.head and record.url == landed.pull_request]
     submitted = list[str]()
-    for task in team_tasks.lineage_of(store, candidate.task):
-        returned = returned_in(task.brief)
-        if returned and (record := returned.pull_request):
-            heads += [record.head] if record.head and record.url == landed.pull_request else []
-        elif not (returned and returned.cause == Cause.HAND_BACK):
-            work = work_in(stored_output(store, task.task_id))
-            submitted += [work.commit] if work else []
+    for each in candidate.rounds:
+        work = work_in(each.output)
+        if work and commit_message.cause_of(candidate.change, each) != Cause.HAND_BACK:
+            submitted.append(work.commit)
+        if (
+            each is not candidate.rounds[-1]
+            and (state := pull_request_state.read(each.landing))
+            and state.record.number
+        ):
+            break  # later rounds start from the pull request, which may have other people's commits
     agent_commits = _log(git, submitted, base)
     origins = {commit.origin for commit in agent_commits}
     own_identity = f"{git.env['GIT_COMMITTER_NAME']} <{git.env['GIT_COMMITTER_EMAIL']}>"

@@ -59,9 +59,9 @@ class Task(_Part, frozen=True):
 
 
 class Receipt(_Part, frozen=True):
-    """Identifies the result that an agent submitted, by task id, hash and time of submission.
+    """Identifies the result with which the work was delivered, by task id, hash and time of submission.
 
-    If the work was returned for changes, `task_id` is the follow-up task, not the user's original task.
+    After a retry, or a repair in a workflow, `task_id` is the later task, not the user's original one.
     """
 
     task_id: str

@@ -273,12 +273,7 @@ class TargetBranch:
         checkout_files.require_no_operation(self.name, git_dirs, worktree)
         if worktree is None:
             return checkout_files.Clearance(kept=set(), indexed={})
-        return self._require_clean_files(worktree, before, after, removed)
-
-    def _require_clean_files(
-        self, files: CheckoutFiles, before: str, after: str, removed: Collection[str]
-    ) -> checkout_files.Clearance:
-        return checkout_files.require_no_edits(files, self.clone.git, before, after, removed)
+        return checkout_files.require_no_edits(worktree, self.clone.git, before, after, removed)
 
     def _journal(self, files: CheckoutFiles, update: Update, untouched: Collection[str]) -> Update:
         """Return `update` with what undoing it needs: its worktree, and the files that it leaves alone."""
@@ -349,10 +344,12 @@ class UncommittedFiles(TargetBranch):
         """Return True unless a change has been applied since. The user's edits are checked elsewhere."""
         return all(self.clone.git.is_ancestor(each, commit) for each in self.applied())
 
-    def _require_clean_files(
-        self, files: CheckoutFiles, before: str, after: str, removed: Collection[str]
+    def _require_no_obstacle(
+        self, worktree: CheckoutFiles | None, before: str, after: str, removed: Collection[str]
     ) -> checkout_files.Clearance:
-        return checkout_files.require_same_files(files, self.clone.git, before, after, removed)
+        """Allow an unfinished merge or cherry-pick, to which these files are the same as the user's edits."""
+        assert worktree is not None
+        return checkout_files.require_same_files(worktree, self.clone.git, before, after, removed)
 
     def _begin(self, before: str, after: str) -> Update:
         checkout_update.patch(self.checkout.state, after).unlink(missing_ok=True)  # of an undone batch

@@ -1,8 +1,7 @@
 """Build the merge worker (lander), which merges finished branches into the target branch.
 
-Its tasks are called *landings*. Each passes through a `Pipeline` of stages, such as review, and then goes to
-the merge queue or a pull request. A change that an agent has delegated names its own target branch, so there
-is one *lane* for each target.
+Each change passes through a `Pipeline` of stages, such as review, and then goes to the merge queue or a pull
+request. A change can name its own target branch, so there is one *lane* for each target.
 """
 
 from __future__ import annotations
@@ -16,11 +15,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from tessera.changes.calls import CHECK_KIND, Change, call_in
-from tessera.core.errors import TesseraError
+from tessera.changes.assignments import CHECK_KIND, DEFAULT_MERGE, Merge
+from tessera.changes.transitions import DEFAULT_LANDER
+from tessera.core.errors import Forbidden, ScopeDenied, TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.landing.lifecycle import other_clones, team_tasks
+from tessera.landing.lifecycle import held_change, other_clones, team_tasks
 from tessera.landing.lifecycle.outcomes import Outcome
 from tessera.landing.merging import approvals, branch_check, destinations
 from tessera.landing.merging.candidate import Candidate
@@ -98,13 +98,13 @@ def create_worker(
         repository.create_target()
     batch_size = 1 if once else spec.landing.batch
     turns = Turns(spec, store, runtime, batch_size)
-    attester = Attester(repository, say, runtime, publishes=spec.provenance.publish)
-    lanes: dict[str | None, _Lane] = {}  # by the target of leads' changes; None is the team's own
+    attester = Attester(repository, store, say, runtime, publishes=spec.provenance.publish)
+    lanes: dict[str | None, _Lane] = {}  # by target; None is the team's own
     opening = threading.Lock()
 
-    def lane_of(change: Change | None) -> _Lane:
-        target_repository = repository.toward(change)
-        target = target_repository.target if change else None
+    def lane_of(merge: Merge) -> _Lane:
+        target_repository = repository.toward(merge)
+        target = target_repository.target if merge.target else None
         with opening:
             if target not in lanes:
                 lanes[target] = _lane(
@@ -112,17 +112,22 @@ def create_worker(
                 )
             return lanes[target]
 
+    for queue in spec.queues:
+        with suppress(Forbidden, ScopeDenied):
+            store.define_queue(queue, coding_agents=True)
+    queues = [*spec.queues, *(team_tasks.define_queue_for(store, queue) for queue in spec.queues)]
     if not spec.addresses:
-        lane_of(None)
+        lane_of(DEFAULT_MERGE)
     if not (spec.addresses or unchecked.is_missing(spec.landing, spec.forge)):
-        for queue in spec.queues:
-            unchecked.release(store, team_tasks.queue_for(queue))
+        for queue in queues:
+            unchecked.release(store, queue)
     worker = Worker(
-        [team_tasks.define_queue_for(store, queue) for queue in spec.queues],
+        queues,
         store,
         name=spec.name,
         parallel=batch_size,
-        addresses=spec.addresses,
+        addresses=spec.addresses or [DEFAULT_LANDER],
+        only_addressed=spec.queues,
         listener=listener,
         wait_seconds=0,  # a waiting claim could succeed while another lander is at work
         poll_seconds=POLL_SECONDS,
@@ -134,11 +139,11 @@ def create_worker(
         turns.skip_delay()
         with transcript.attempt(context, known_secrets.of_worker(spec, runtime)):
             if lease.kind == CHECK_KIND:
-                return branch_check.run_called_check(repository, lane_of(None).checker, context, say)
-            change = call_in(store.task(lease.brief["task"]).brief).change if spec.addresses else None
+                return branch_check.run_called_check(repository, lane_of(DEFAULT_MERGE).checker, context, say)
+            merge = held_change.hold(context).change.assignment.merge
             has_reviewer = spec.review.program or spec.review.command
             budget_wait = has_reviewer and budgets.wait_for_workflow_budget(context)
-            return budget_wait or lane_of(change).pipeline(lease, context)
+            return budget_wait or lane_of(merge).pipeline(context)
 
     reconcile_at_us = 0
 
@@ -210,5 +215,5 @@ def _lane(
             review,
         ]
         target = MergeQueue(repository, checker, destination, turns, hold, say, runtime, last_stage)
-    pipeline = Pipeline(repository, stages, target, say, attester.record, hold, quiet=quiet)
+    pipeline = Pipeline(repository, stages, target, say, attester, hold, quiet=quiet)
     return _Lane(pipeline, checker, repairs)
