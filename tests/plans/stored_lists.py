@@ -19,7 +19,7 @@ class Lists:
         self.store = store
         self.directory = directory
         self.warnings: list[str] = []
-        store.define_queue("q", max_attempts=1)
+        store.define_queue("q", max_attempts=1, coding_agents=True)
 
     def up(self, text: str, name: str = "plan.md") -> dict[str, int]:
         (self.directory / name).write_text(text)

@@ -127,7 +127,6 @@ def test_ticking_an_unstarted_item_cancels_it_until_it_is_unticked(lists, edited
     lists.up(text)
     assert lists.up(edited) == {"replaced": 1}
     assert (len(lists.counts.closed), lists.counts.unlisted) == (1, [])
-    lists.store.define_queue("q.landing")
     assert len(task_status.of_queue(lists.store, "q")) == 1
     assert lists.work() == ["B"]
     assert lists.up(text) == {"replaced": 1, "done": 1}

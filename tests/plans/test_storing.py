@@ -163,7 +163,6 @@ def test_edits_reach_tasks_that_have_not_started(lists: Lists) -> None:
     assert lists.up(edited) == {"queued": 5}
     assert lists.work() == list("BECD")
     assert lists.up(edited) == {"queued": 1, "done": 4}
-    lists.store.define_queue("q.landing")
     assert len(task_status.of_queue(lists.store, "q")) == 5  # without the versions that were replaced
 
 

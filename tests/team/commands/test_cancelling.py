@@ -6,7 +6,8 @@ import json
 
 import pytest
 
-from tessera.landing.lifecycle import team_tasks
+from tessera import Tessera
+from tessera.landing.dependencies import task_status
 from tessera.landing.merging.destinations import Destination
 from tessera.repository.checks.checker import Checker
 from tessera.repository.git.command import GitKilled
@@ -38,7 +39,7 @@ def before(monkeypatch):
 
 
 def status(project, task_id="a"):
-    return team_tasks.chain_of(project.store, task_id).status
+    return task_status.of_changes(project.store, [project.store.code_change(task_id)])[0].status
 
 
 @pytest.mark.parametrize("stages", [0, 1, 2, 3])
@@ -67,7 +68,8 @@ def test_the_rest_of_a_batch_lands_and_the_cancellation_can_be_undone(project, c
 
 def test_a_landing_that_is_cancelled_while_it_sends_work_back_starts_no_agent(project, workers, before):
     workers.task("a", "touch a.txt broken", "rm broken")
-    before(team_tasks, "send_back", lambda: project.run(*CANCEL, "a"))
+    workers.work()
+    before(Tessera, "advance_code_change", lambda: project.run(*CANCEL, "a"))
     workers.drain(check=CHECK)
     assert (status(project), len(workers.prompts("a"))) == ("cancelled", 1)
 
@@ -105,7 +107,6 @@ def test_the_finished_work_of_subtasks_is_withdrawn(project, workers, cli):
     assert (status(project, child), project.files()) == ("cancelled", ["README"])
 
 
-def test_a_filter_finds_landings_beside_one_without_a_task(project, workers, cli):
+def test_a_filter_finds_changes_that_wait_to_land(project, workers, cli):
     finish(project, independent(2))
-    project.store.enqueue(queue=f"{QUEUE}.landing", kind="land", brief={"task": "gone"})
     assert "2 cancelled" in cli.run(*CANCEL, "--queue", QUEUE)

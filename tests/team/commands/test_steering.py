@@ -117,11 +117,13 @@ def test_cancelled_unlanded_and_taken_over_work_is_redone(project, workers):
     workers.work(command="grep 'Second comment' > two")
     invoke(project, "take-over", "a")
     last = steering.redo(project.store, "a", "Third comment.", "ann")
+    lease = project.store.claim("fixes", "w")
+    assert [held.alone for worker in project.store.workers() for held in worker.tasks] == [["database"]]
+    project.store.release(last, lease.fencing_token)
     workers.work(command="grep 'Third comment' > three")
     workers.land()
 
     assert {"one", "two", "three"} <= set(project.files())
-    assert project.store.task(f"land:{last}").brief["alone"] == ["database"]
 
 
 def test_a_running_task_is_taken_over_and_returned(project, workers, tmp_path):
@@ -241,5 +243,5 @@ def test_the_gates_ask_no_agent_to_undo_a_persons_work(project, workers):
     invoke(project, "take-over", "a")
     invoke(project, "take-over", "a", "--done")
     workers.drain(gates=True)
-    assert "a.log" in project.store.task("land:again2:a").park_reason
+    assert "a.log" in project.store.task("a").park_reason
     assert len(workers.prompts("a")) == 1

@@ -64,7 +64,7 @@ def waiting(project, workers):
 
 @pytest.mark.usefixtures("waiting")
 def test_a_waiting_change_is_set_up_once_and_updated_by_a_later_round(project, workers):
-    first = attempt(project, "land:a", directory=project.write("deep/file", "").parent)
+    first = attempt(project, "a", directory=project.write("deep/file", "").parent)
     path = Path(first.stdout.strip())
 
     assert "What you run there is not sandboxed" in first.stderr

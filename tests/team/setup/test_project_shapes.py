@@ -133,9 +133,8 @@ def test_from_init_to_landing(project: Project, tmp_path: Path, shape: Shape) ->
     project.task("rename", *steps, f"fix run {shape.test}", queue="tasks")
     output = project.run("up", "--drain")
 
-    (rejection,) = project.outputs("land:rename")
-    assert rejection["landed"] is None
-    assert shape.failure in rejection["why"]
+    rejected, _ = project.store.code_change("rename").rounds
+    assert shape.failure in rejected.why
     assert "landed: Do rename (1 file" in output
     assert project.git("log", "--format=%s", f"{start}..main") == "Do rename"
     assert project.git("diff", "--name-only", start, "main") == shape.library

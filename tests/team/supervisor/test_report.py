@@ -7,6 +7,7 @@ import json
 import pytest
 
 from tessera.core.runtime import real_runtime
+from tessera.landing.dependencies import task_status
 from tessera.repository.git.repository import Repository
 from tessera.team.supervisor import last_run, report, summary
 from tessera.team.supervisor.advice import Advice
@@ -14,7 +15,7 @@ from tessera.team.supervisor.report import Run
 from tessera.team.supervisor.run_reporter import RunReporter
 from tests.support.team.cli_runner import InProcess, advice_in
 from tests.support.team.project import Project
-from tests.support.team.task_states import Gated, Scenario
+from tests.support.team.task_states import Scenario
 
 pytestmark = pytest.mark.costly
 
@@ -66,23 +67,24 @@ class Night(Scenario):
         self.run = self.reporter.begin(Run(("work",), self.store.counts().as_of))
 
     def end(self) -> str:
-        self.reporter.end(self.run, report.tasks_of(self.store, "work"))
+        self.reporter.end(self.run, task_status.of_queue(self.store, "work"))
         return "\n".join([*self.output, ""])
 
     def claim(self, task_id: str) -> tuple[str, int]:
         lease = super().claim(task_id)
-        if not task_id.startswith("land:"):
-            self.store.register_job(*lease, task_id, "model")
-            self.store.update_job(task_id, status="completed", cost_usd=0.25)
+        change = self.store.code_change(task_id).change
+        if change.phase == "working":
+            self.store.register_job(*lease, job_id := f"{task_id}-{change.round}", "model")
+            self.store.update_job(job_id, status="completed", cost_usd=0.25)
         return lease
 
-    def deliver(self, task_id: str, **fields: object) -> None:
-        self.add(task_id)
-        name = task_id.rpartition(":")[2]
-        self.project.commit(name, "text")
+    def deliver(self, task_id: str, *, is_new: bool = True, **fields: object) -> None:
+        if is_new:
+            self.add(task_id)
+        self.project.commit(task_id, "text")
         commit = self.project.git("rev-parse", "HEAD")
-        self.commits[name] = commit[:8]
-        self.succeed(self.finish(task_id), {"landed": commit, "into": "main", **fields})
+        self.commits[task_id] = commit[:8]
+        self.land(self.finish(task_id), landed=commit, **fields)
 
 
 @pytest.fixture
@@ -91,8 +93,8 @@ def night(project: Project) -> Night:
     night = Night(project)
     night.begin()
     night.add("parser")
-    night.succeed(night.finish("parser"), {"sent_back_as": "again1:parser", "why": "a conflict"})
-    night.deliver("again1:parser")
+    night.send_back(night.finish("parser"))
+    night.deliver("parser", is_new=False)
     night.deliver("tax", worth_reading=[EXCERPT])
     night.deliver("dropped")
     project.git("reset", "--hard", "HEAD^")
@@ -143,7 +145,6 @@ def test_other_commands_show_the_users_tasks(night: Night, cli: InProcess) -> No
         "prices needs you $0.25 prices",
         "invoice waiting invoice",
     ]
-    assert "land:again1:parser" in cli.run("tasks", "list", "--queue", "work.landing")
     assert "work 0 0 2 1 3 1.50" in rows("status")
     assert {"1.50 USD for 6 agent runs, with tokens not measured.", "parser 0.50 2 parser"} <= set(
         rows("costs")
@@ -155,18 +156,15 @@ def test_other_commands_show_the_users_tasks(night: Night, cli: InProcess) -> No
 
 def test_a_dependent_that_only_waited(project: Project, cli: InProcess) -> None:
     Night(project).begin()
-    scenario = Gated(project.store)
+    scenario = Scenario(project.store)
     scenario.add("a")
-    scenario.add("b", depends_on=["a"])
+    scenario.add("b", needs=["a"])
     scenario.fail(scenario.finish("a"))
-    project.store.release(*scenario.claim("b"))
-    scenario.work()
-    assert "ran no agent" in cli.run("tasks", "show", "b")
+    assert project.store.task("b").attempts == 0
     assert "attempts" not in cli.run("tasks", "list")
     assert "To start it anyway: tessera answer b run" in cli.run("status")
     cli.run("answer", "b", "run")
-    scenario.work()
-    assert scenario.started == ["b"]
+    scenario.claim("b")
 
 
 def test_the_report_fits_a_terminal(night: Night) -> None:

@@ -31,9 +31,8 @@ def remove_finished(store: tessera.Tessera, queue: str) -> None:
     store.enqueue(queue="other", kind="task", brief={})
     lease = store.claim("other", "w")
     store.submit(lease.task_id, lease.fencing_token, {}, lease.task_id)
-    for name in (f"{queue}.landing", queue):
-        store.set_retention("tasks", name, 0)
-        store.remove_expired()
+    store.set_retention("tasks", queue, 0)
+    store.remove_expired()
     assert not store.tasks(queue).tasks
 
 
@@ -58,14 +57,13 @@ class Planned(Scenario):
                 self.fail(task_id)
                 task_id = self.store.requeue(task_id)
         if "sent back" in ending:
-            self.succeed(self.finish(task_id), {"sent_back_as": f"again1:{task_id}", "why": "a conflict"})
-            self.add(task_id := f"again1:{task_id}")
+            self.send_back(self.finish(task_id))
         endings = {
             "failed": lambda: self.fail(task_id),
             "cancelled": lambda: self.store.cancel(task_id, "No."),
             "unmerged": lambda: self.fail(self.finish(task_id)),
-            "refused": lambda: self.succeed(self.finish(task_id), {"why": "No."}),
-            "accepted": lambda: self.succeed(self.finish(task_id), {"accepted_by": "me"}),
+            "refused": lambda: self.reject(self.finish(task_id)),
+            "accepted": lambda: self.accept(self.finish(task_id)),
             "landed": lambda: self.land(self.finish(task_id)),
         }
         endings[ending.split()[-1]]()

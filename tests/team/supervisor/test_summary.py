@@ -10,9 +10,10 @@ from unittest.mock import Mock
 import pytest
 
 import tessera
+from tessera.changes.events import Submitted
 from tessera.core.runtime import real_runtime
 from tessera.landing.dependencies import task_status
-from tessera.landing.lifecycle import team_tasks
+from tessera.landing.lifecycle import held_change
 from tessera.repository import blockers
 from tessera.repository.git.repository import Repository
 from tessera.repository.worker_spec import WorkerSpec
@@ -45,19 +46,17 @@ def test_each_task_is_counted_once(project: Project, cli: InProcess) -> None:
     scenario.add("requeued")
     scenario.fail("requeued")
     successor = store.requeue("requeued")
-    sent_back = {"landed": None, "sent_back_as": f"again1:{successor}", "branch": "b", "why": "a conflict"}
-    scenario.succeed(scenario.finish(successor), sent_back)
-    scenario.add(f"again1:{successor}")
-    scenario.fail(landing := scenario.finish(f"again1:{successor}"))
-    scenario.land(store.requeue(landing))
+    scenario.send_back(scenario.finish(successor))
+    scenario.fail(scenario.finish(successor))
+    scenario.land(store.requeue(successor))
     scenario.add("unchanged")
-    scenario.succeed("unchanged", {"branch": None})
+    scenario.report("unchanged", Submitted(None, lands=False), {"branch": None})
     for name in ("dead", "dismissed"):
         scenario.add(name)
         scenario.fail(name)
     store.dismiss_tasks(["dismissed"])
     scenario.add("refused")
-    scenario.succeed(scenario.finish("refused"), {"landed": None, "branch": "b", "why": "you refused it"})
+    scenario.reject(scenario.finish("refused"), "you refused it")
     scenario.add("landing-dead")
     scenario.fail(scenario.finish("landing-dead"))
     scenario.add("landing-cancelled")
@@ -74,7 +73,7 @@ def test_each_task_is_counted_once(project: Project, cli: InProcess) -> None:
     tasks = task_status.of_queue(store, "work")
     lines = report_lines(store, "work", "--store", project.env.pop("TESSERA_STORE"))
     assert [line for line in lines if ": tessera " not in line] == [
-        *("Landed, but not checked against git (1)", "abc  requeued"),
+        *("Landed, but not checked against git (1)", "abcd  requeued"),
         *("Finished without changes (1)", "unchanged"),
         *("Failed (2)", "dead", "it broke"),
         *("landing-dead", "could not land: it broke"),
@@ -120,7 +119,7 @@ def test_a_branch_that_another_machine_squashed_is_deleted(project: Project) -> 
         project.git("branch", f"tessera/a/{attempt}", commit)
     scenario.add("a")
     scenario.land(scenario.finish("a", commit))
-    cleanup.delete_landed(project.store, repository, task_status.of_queue(project.store, "work"))
+    cleanup.delete_landed(repository, task_status.of_queue(project.store, "work"))
     assert project.branches() == ["main", "tessera/a/1"]
 
 
@@ -154,11 +153,10 @@ def test_questions_and_failed_landings_are_reported_by_title(
     questions.report_new()
     assert messages == [f"{blockers.NEEDS_ANSWER}: Fix the parser: Which grammar?"]
 
-    team_tasks.enqueue_landing(store, "work", "a", "Fix the parser", [])
-    store.submit(*lease, {}, "done")
-    landing = store.claim("work.landing", "w")
+    store.release(*lease)
+    landing = scenario.lease(scenario.finish("a"))
     progress = TaskProgress(store, WorkerSpec("w", ".", ("work",)))
-    receipt = store.submit("land:a", landing.fencing_token, None, "failed", ok=False, error="rejected")
+    receipt = store.submit("a", landing.fencing_token, None, "failed", ok=False, error="rejected")
     progress.settled(Report(landing, reports.DONE, 1))
     why = f"the task is now dead; rejected: {'noise ' * 500}the branch is protected"
     progress.settled(Report(landing, reports.FAILED, 1, why, receipt))
@@ -173,7 +171,7 @@ def test_a_parked_task_is_reported_only_while_it_waits(
     store: tessera.Tessera, capsys: pytest.CaptureFixture[str], is_answered: bool
 ) -> None:
     """A person can answer before the agent's process has exited."""
-    store.define_queue("work")
+    store.define_queue("work", coding_agents=True)
     store.enqueue(queue="work", kind="task", brief={"do": "Fix the parser"}, task_id="a")
     lease = store.claim("work", "w")
 
@@ -184,7 +182,9 @@ def test_a_parked_task_is_reported_only_while_it_waits(
         return Release()
 
     handler = TaskProgress(store, WorkerSpec("w", ".", ("work",))).watch(park, is_agent=True)
-    asyncio.run(handler(lease, Mock(handover=store.handover("a"), stopping=False)))
+    context = Mock(store=store, lease=lease, handover=store.handover("a"), stopping=False)
+    held_change.hold(context)
+    asyncio.run(handler(lease, context))
 
     asked = [] if is_answered else [f"{blockers.NEEDS_ANSWER}: Fix the parser: Which grammar?"]
     assert capsys.readouterr().err.splitlines() == ["started: Fix the parser", *asked]
@@ -213,7 +213,7 @@ def test_progress_and_failed_attempts(project: Project, cli: InProcess) -> None:
     assert "checking: main on its own: running the check" in output
     assert "started: Do a (sent back)" in output
     assert "out of ideas" in output
-    assert not any(text in output for text in ("done:", "land:a", "git merge"))
+    assert not any(text in output for text in ("done:", "git merge"))
     assert output.endswith("fixes: 1 landed\n")
     assert project.branches() == ["main"]
 
@@ -275,19 +275,15 @@ def test_when_a_drain_is_stuck(store: tessera.Tessera, world: World) -> None:
     assert not watcher.is_empty()
 
 
-@pytest.mark.parametrize("change", ["claimed", "released"])
-def test_a_landing_that_changes_state_between_reads_is_awaited(store, world, monkeypatch, change) -> None:
-    """The landing is leased whenever the ready ones are listed, but not just before, or not just after."""
-    Scenario(store)
-    store.enqueue(queue="work.landing", kind=team_tasks.KIND, brief={})
-    find_all = idle.find_all
-
-    def find_while_leased(*args, **filters):
-        lease = store.claim("work.landing", "lander")
-        found = list(find_all(*args, **filters))
-        if change == "released":
-            store.release(lease.task_id, lease.fencing_token)
-        return found
-
-    monkeypatch.setattr(idle, "find_all", find_while_leased)
-    assert Drain(store, ["work"], world.runtime()).is_landing()
+def test_a_change_with_the_merge_worker_is_awaited(store: tessera.Tessera, world: World) -> None:
+    scenario = Scenario(store)
+    drain = Drain(store, ["work"], world.runtime())
+    scenario.add("a")
+    assert (drain.is_landing(), drain.is_empty()) == (False, False)
+    scenario.finish("a")
+    assert (drain.is_landing(), drain.is_empty()) == (True, False)
+    lease = scenario.claim("a")
+    assert (drain.is_landing(), drain.is_empty()) == (True, False)
+    store.release(*lease)
+    scenario.land("a")
+    assert (drain.is_landing(), drain.is_empty()) == (False, True)

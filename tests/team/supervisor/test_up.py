@@ -483,7 +483,7 @@ def test_work_and_land_take_settings_from_a_file(project: Project, cli: InProces
     assert "done: a (code" in cli.run(
         "work", *common, "--model", "small", "--land", "--worktree", "--", *command
     )
-    assert "done: land:a (land" in cli.run("land", *common, "--check", 'test "$WORD" = hello')
+    assert "done: a (code" in cli.run("land", *common, "--check", 'test "$WORD" = hello')
     assert project.git("show", "main:a.txt") == "hello small"
     assert project.git("log", "--format=%s", "main").splitlines() == ["Do a", "Change README"]
     assert "name the remote with --push" in cli.run("land", *common, "--force", code=2)

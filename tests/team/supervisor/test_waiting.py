@@ -45,12 +45,8 @@ def interim(project, watch, queue="work"):
 
 def second_landing(scenario):
     scenario.add("a")
-    sent_back = {"landed": None, "sent_back_as": "again1:a", "branch": "b", "why": "a conflict"}
-    scenario.succeed(scenario.finish("a"), sent_back)
-    scenario.add("again1:a")
-    landing = scenario.finish("again1:a")
-    scenario.store.edit_tasks([landing], title="Land: a")
-    return landing
+    scenario.send_back(scenario.finish("a"))
+    return scenario.finish("a")
 
 
 def test_the_report_is_due_once_after_each_change(project):
@@ -132,10 +128,9 @@ def test_a_failed_landing_is_retried_by_the_users_id(project, cli):
         status = cli.run("status")
         assert not INTERNAL.search(status)
         document = json.loads(cli.run("status", "--json"))
-        assert document["report"]["tasks"][0]["commands"]["To try again"] == f"tessera retry {landing}"
+        assert document["report"]["tasks"][0]["commands"]["To try again"] == "tessera retry a"
         assert advice_in(status)[:2] == ["tessera logs a", "tessera retry a"]
         assert "it broke" in cli.paste("tessera logs a")
-        assert "0 retried" in cli.run("tasks", "requeue", "a", code=1)
         assert "1 retried" in cli.paste("tessera retry a")
         landing = project.store.task(landing, follow=True).task_id
 
@@ -148,7 +143,7 @@ def test_a_pull_request_waits_for_people_once_ci_has_passed(project, make_team, 
     assert reports(watch) == 0
     workers.team.finish_ci(pull["head"]["sha"])
     workers.reach("a", "review")
-    project.store.edit_tasks(["land:a"], delay_seconds=3_600)
+    project.store.edit_tasks(["a"], delay_seconds=3_600)
     assert reports(watch) == 1
     project.store.enqueue(queue="fixes.forge", kind="poll", brief={})
     project.store.claim("fixes.forge", "poller")
@@ -167,8 +162,5 @@ def test_repeating_a_retry_starts_no_further_run(project, cli, stage):
     retried = project.store.requeue("a")
     scenario.fail(retried if stage == "task" else scenario.finish(retried))
     Repository(project.path, real_runtime())
-    if stage == "task":  # the first id also stands for its failed retry
-        assert "1 retried" in cli.run("retry", "a")
+    assert "1 retried" in cli.run("retry", "a")  # the first id also stands for its failed retry
     assert "already" in cli.run("retry", "a", code=1)
-    if stage == "landing":
-        assert "1 retried" in cli.paste(advice_in(cli.run("status"))[1])
