@@ -2,21 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from tessera.changes import stored
-from tessera.changes.change import Phase
+from tessera.changes.change import Change, Phase
 from tessera.changes.models import Round, StoredChange
 from tessera.changes.state import Facts
 from tessera.core.documents import lenient
 from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_items
+from tessera.queue import cancel
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
+
+
+def coding_queues(store: Tessera, only: str | None = None) -> list[str]:
+    """Return the names of the queues whose tasks are changes. With `only`, return at most that one."""
+    with suppress(Forbidden, ScopeDenied):
+        return [queue.name for queue in store.queues() if queue.coding_agents and only in (None, queue.name)]
+    return []
 
 
 def find_change(store: Tessera, task_id: str) -> StoredChange | None:
@@ -37,6 +45,38 @@ def newest_change(store: Tessera, task_id: str) -> StoredChange:
 def all_changes(store: Tessera, queue: str, **filters: Any) -> Iterator[StoredChange]:
     """Yield the changes of a queue that match the filters of `Tessera.code_changes`, oldest first."""
     return all_items(store.code_changes, queue=queue, limit=PAGE_MAX, **filters)
+
+
+def changes_among(store: Tessera, task_ids: Sequence[str], **filters: Any) -> Iterator[StoredChange]:
+    """Yield the changes of those tasks that have one, and that the caller may read."""
+    with suppress(Forbidden, ScopeDenied):
+        for start in range(0, len(task_ids), PAGE_MAX):
+            some = list(task_ids[start : start + PAGE_MAX])
+            yield from all_items(store.code_changes, task_ids=some, limit=PAGE_MAX, **filters)
+
+
+def phase_at(change: Change, rounds: Sequence[Round], time: str) -> tuple[int, Phase]:
+    """Return the round that a change was in at `time`, and whether an agent or the merge worker had it."""
+    if change.source:
+        return change.round, Phase.LANDING
+    for each in rounds:
+        is_current = each.number == change.round
+        if is_current or time < (each.ended_at or ""):
+            was_handed_on = change.phase is Phase.LANDING or not is_current
+            is_landing = was_handed_on and each.submitted_at is not None and time >= each.submitted_at
+            return each.number, Phase.LANDING if is_landing else Phase.WORKING
+    return change.round, Phase.WORKING
+
+
+def landing_warning(found: StoredChange) -> str:
+    """Return a warning if a cancelled change was interrupted while it moved its target branch, or else ""."""
+    move = cancel.move_in(found.checkpoint) if found.task.state == "cancelled" else None
+    if move is None:
+        return ""
+    return (
+        "it is now cancelled, but an interrupted attempt may already have landed it."
+        f" To find out: git fetch; git branch --all --contains {move.commit[:12]}"
+    )
 
 
 def unlanded_rounds(store: Tessera, found: StoredChange) -> list[Round]:

@@ -43,7 +43,7 @@ class Status(StrEnum):
 class Stage(StrEnum):
     """Where a change is on its way. These are the columns of the team board, and the states in a job."""
 
-    QUEUED = "queued"
+    QUEUED = "queued"  # for an agent, or for the merge worker
     BLOCKED = "blocked"
     WORKING = "working"
     NEEDS_YOU = "needs-you"
@@ -68,6 +68,7 @@ class Need(StrEnum):
 
 
 UNFINISHED: Final = (Status.BLOCKED, Status.WAITING, Status.TO_DO)
+FINISHED: Final = (Status.LANDED, Status.UNCHANGED, Status.KEPT)
 STOPPED: Final = (Status.FAILED, Status.REJECTED, Status.CANCELLED, Status.DISMISSED)
 _STATUS_OF: Final = {
     Ending.LANDED: Status.LANDED,
@@ -211,9 +212,12 @@ def _stage_without_question(change: Change, facts: Facts) -> Stage:
 
 
 def _stage_of_landing(facts: Facts) -> Stage:
-    if facts.checkpoint.lands_after and facts.task_state == "ready":
+    saved = facts.checkpoint
+    if facts.task_state == "leased":
+        return Stage.IN_REVIEW if saved.is_in_review else Stage.CHECKING
+    if saved.lands_after or saved.pull_request_waits_for:
         return Stage.CHECKING
-    return Stage.IN_REVIEW if facts.checkpoint.is_in_review else Stage.CHECKING
+    return Stage.IN_REVIEW if saved.is_in_review else Stage.QUEUED
 
 
 def _unfinished_status(facts: Facts) -> Status:

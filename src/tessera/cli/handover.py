@@ -81,14 +81,15 @@ def add(store: Tessera, emit: Any, text: str, task_id: str, queue: str | None, w
       tessera notes add "Skip the vendored files." --queue review --worker ann
     """
     from tessera.changes import steering
-    from tessera.changes.rounds import Round
+    from tessera.changes.lookups import find_change
 
-    is_message = task_id and "TESSERA_TASK_ID" not in os.environ and steering.is_coding_task(store, task_id)
-    author = (worker or user_name()) if is_message else worker
-    emit(store.note(text, task_id, queue=queue, worker=author, kind="message" if is_message else None))
+    found = find_change(store, task_id) if task_id and "TESSERA_TASK_ID" not in os.environ else None
+    if found is None:
+        emit(store.note(text, task_id, queue=queue, worker=worker))
+        return
+    emit(store.note(text, found.task.task_id, queue=queue, worker=worker or user_name(), kind="message"))
     try:
-        if is_message:
-            options.hint(steering.delivery(Round.newest(store, task_id)))
+        options.hint(steering.delivery(store.code_change(task_id)))
     except InvalidState as error:
         click.echo(f"warning: {error.detail}", err=True)
 

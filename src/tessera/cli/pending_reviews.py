@@ -2,9 +2,8 @@
 
 Reviews are kept in the store. Only a large diff needs the git repository too.
 
-A review request is stored as a question of the branch's landing, which is the task that checks and merges it.
-A round is one pass of the agent over its task. An acceptance is the question whether a task that changed
-nothing is finished.
+A review request is stored as a question of the change's task. An acceptance is the question whether a task
+that changed nothing is finished.
 """
 
 from __future__ import annotations
@@ -19,7 +18,8 @@ import click
 from msgspec import Struct
 
 from tessera.changes import acceptance
-from tessera.changes.lookups import steps_of
+from tessera.changes.lookups import coding_queues, find_change
+from tessera.changes.names import LANDING_QUEUE_SUFFIX
 from tessera.changes.reviews import display, questions
 from tessera.changes.reviews.verdicts import APPROVE, Review, Verdict, review_in
 from tessera.cli.common import text_layout
@@ -28,7 +28,6 @@ from tessera.cli.common.user_decisions import require_right_to_answer
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.purposes import Purpose
 from tessera.core.timestamps import moment
-from tessera.landing.lifecycle import team_tasks
 from tessera.library import Tessera
 from tessera.queue.models import Question
 from tessera.repository import blockers
@@ -129,30 +128,28 @@ class Pending:
 
 def waiting(store: Tessera, queue: str | None = None) -> Entries:
     """List the branches that are waiting for a person's review, optionally only those of `queue`."""
-    if queue is not None and not queue.endswith(team_tasks.QUEUE_SUFFIX):
-        queue = team_tasks.queue_for(queue)
+    # A workflow lands its work from a queue of its own.
+    teams = {name + LANDING_QUEUE_SUFFIX: name for name in coding_queues(store)}
+    queues = [queue, *(name for name in teams if teams[name] == queue)]
+    asked = [question for name in queues for question in blockers.all_open_questions(store, name)]
     return Entries(
         [
             Entry(
                 task_id,
                 question.question_id,
-                question.queue.removesuffix(team_tasks.QUEUE_SUFFIX),
+                teams.get(question.queue, question.queue),
                 question.question.removeprefix(questions.PREFIX).partition("\n")[0],
                 question.subject.get("commit", ""),
                 question.asked_at,
             )
-            for question in blockers.all_open_questions(store, queue)
+            for question in sorted(asked, key=lambda each: each.asked_at)
             if (task_id := questions.task_of(question.purpose, question.subject))
         ]
     )
 
 
 def of_task(store: Tessera, task_id: str) -> Pending:
-    """Return the pending review of a task's branch. Raise `NotFound` if there is none.
-
-    `task_id` may be the original task or one of its follow-ups: a merge task, or a task to make requested
-    changes.
-    """
+    """Return the pending review of a task's branch. Raise `NotFound` if there is none."""
     if question := _question_about(store, task_id, "review"):
         return of_question(store, question)
     raise NotFound(f"{task_id} is not waiting for a review. To list pending reviews: tessera status")
@@ -172,19 +169,17 @@ def _question_about(store: Tessera, task_id: str, purpose: Purpose) -> Question 
 
 
 def questions_about(store: Tessera, task_id: str) -> list[Question]:
-    """Return the open questions of a task, of its retries, rounds and landings, and of its budgets."""
-    ids = {task_id, team_tasks.original_id(task_id)}
+    """Return the open questions of a task, of its retries, and of its budgets."""
+    ids = {task_id}
     labels: set[str] = set()
     budget = None
-    for start_id in list(ids):
-        with suppress(Forbidden, NotFound):  # the key may cover only the landings
-            task = store.task(start_id, follow=True)
-            ids |= {task.task_id, team_tasks.attempts_of(task)[0]}
-            steps = steps_of(lambda name, follow: store.task(name, follow=follow), start_id)
-            ids |= {step.task.task_id for step in steps}
-            if task.wait_reason == "budget":  # another task that shares the budget may have its question
-                labels = {f"{key}={value}" for key, value in (task.labels or {}).items()}
-                budget = store.workflow_cost(task.task_id).budget
+    with suppress(Forbidden, NotFound):  # the key may cover only a workflow's landings
+        found = find_change(store, task_id)
+        task = found.task if found else store.task(task_id, follow=True)
+        ids |= {task.task_id, *(found.task_ids if found else ())}
+        if task.wait_reason == "budget":  # another task that shares the budget may have its question
+            labels = {f"{key}={value}" for key, value in (task.labels or {}).items()}
+            budget = store.workflow_cost(task.task_id).budget
     return [
         question
         for question in blockers.all_open_questions(store, None)

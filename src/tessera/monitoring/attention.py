@@ -21,7 +21,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from msgspec import Struct, structs
 
 from tessera import models
-from tessera.changes.names import TEAM_QUEUES
+from tessera.changes.lookups import coding_queues
+from tessera.changes.names import helper_queues
 from tessera.changes.problems import Kind, description_in, idle_since, kind_of
 from tessera.changes.state import Need, need_of
 from tessera.core.canonical_json import json_text
@@ -370,6 +371,7 @@ def _stalled(
             since = rfc3339(now_us - round((queue.oldest_ready_age_seconds or 0) * SECOND_US))
             arguments = f"{name} --worker NAME -- COMMAND"
             command = f"tessera work {'MODULE:APP' if queue_advice.has_app(store, name) else arguments}"
+            command = "tessera up" if _is_teams(store, name) else command
             summary = f"{text} (for {age(since, now_us)})"
             yield Finding("stalled", summary, command, name, subject=name, what=text, since=since)
 
@@ -473,15 +475,19 @@ def read_team(store: Tessera, agents: AgentList, health: models.Health, paused: 
     for queue in _likely_queues(queued, agents):
         with suppress(NotFound, Forbidden):  # the key cannot access it
             counts = store.backlog(queue, by_recipient=True).recipients or {}
+            if any(map(is_reserved, counts)) and _is_teams(store, queue):  # its supervisor reports on these
+                counts = {recipient: count for recipient, count in counts.items() if not is_reserved(recipient)}
             report.waiting.extend(_waiting(queue, counts, sent.tasks, agents))
-    if sent.tasks:
-        from tessera.changes.sent_rounds import started_as_now
-
-        report.unread.extend(_unread(started_as_now(store, sent.tasks), agents, instant_us(health.time)))
+    report.unread.extend(_unread(sent.tasks, agents, instant_us(health.time)))
     if sent.next is not None:
         summary = f"only the oldest {PAGE_MAX:,} delegated tasks were checked for unread results"
         report.unread.append(Unread(summary, "tessera tasks unread", []))
     return report
+
+
+def _is_teams(store: Tessera, queue: str) -> bool:
+    teams = coding_queues(store)
+    return queue in {*teams, *helper_queues(teams)}
 
 
 def _likely_queues(queued: Mapping[str, models.QueueHealth], agents: AgentList) -> list[str]:
@@ -513,7 +519,7 @@ def _waiting(
             )
             remaining[recipient or ""] -= count
     for recipient, count in remaining.items():
-        if count > 0 and not (queue in TEAM_QUEUES and is_reserved(recipient)):
+        if count > 0:
             yield Waiting(
                 queue, recipient, count, f"{RECIPIENT}={recipient}", agents.absence(queue, recipient)
             )

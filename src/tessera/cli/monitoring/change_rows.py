@@ -1,21 +1,18 @@
 """The parts of the dashboard that describe coding agents. A store without them does not import this.
 
-One task of the user's (a `UserTask`) is stored as several: a round for each pass of an agent, and a landing
-that checks and merges the branch. A live session is an interactive agent that the user can attach to.
+A live session is an interactive agent that the user can attach to.
 """
 
 from __future__ import annotations
 
 import shlex
 import sys
-from collections import Counter
-from collections.abc import Collection, Container, Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from itertools import islice
 from pathlib import Path
 
 from msgspec import structs
 
-from tessera.changes.names import LIMITS_QUEUE, with_landings
 from tessera.changes.stored import waiting_text
 from tessera.cli.common.text_layout import Text
 from tessera.cli.monitoring.rows import PULL_REQUESTS, ROWS_MAX, Row, Section, TeamState
@@ -35,39 +32,32 @@ from tessera.team.supervisor.report import Report, Run
 def read(
     store: Tessera,
     root: Path | None,
-    queues: Collection[str],
+    teams: Sequence[str],
     now_us: int,
     *,
+    has_limits: bool,
     monitor: Monitor | None,
     has_blocked_tasks: bool,
     busy: Container[str],
     stalls: Sequence[Finding],
     with_report: bool,
-    for_people: bool,
 ) -> TeamState:
-    """Read the state of the teams among `queues`. `busy` names the workers that have a task.
+    """Read the state of the queues `teams`. `busy` names the workers that have a task.
 
     For the other arguments, see `read_dashboard`.
     """
     blockages = (monitor or Monitor(store)).read() if has_blocked_tasks else []
-    tasks_by_queue = {name: report.tasks_of(store, name) for name in with_landings(queues)}
+    tasks_by_queue = {name: task_status.of_queue(store, name) for name in teams}
     tasks = [task for queue_tasks in tasks_by_queue.values() for task in queue_tasks]
-    own_ids = report.own_ids(tasks)
-    advice = Advice(own_ids=own_ids if for_people else {})
-    run_report = _report(store, root, tasks_by_queue, advice) if with_report and tasks_by_queue else None
+    run_report = _report(store, root, tasks_by_queue) if with_report and tasks_by_queue else None
     tallied = [
         name
         for name, members in tasks_by_queue.items()
         if members and not (run_report and name in run_report.totals)
     ]
     idle = [entry for entry in listing.entries(root) if entry.worker not in busy] if root else []
-    has_limits = LIMITS_QUEUE in queues
     return TeamState(
-        states={
-            name: Counter(task.state.counted_as for task in members)
-            for name, members in tasks_by_queue.items()
-        },
-        own_ids=own_ids,
+        own_ids={task.task.task_id: task.change_id for task in tasks if task.task_ids[1:]},
         blocked_tasks=sum(len(blockage.task_ids) for blockage in blockages),
         findings=[
             *(_blocked_by_dependency(store, blockage) for blockage in blockages[:ROWS_MAX]),
@@ -80,14 +70,14 @@ def read(
             *(_paused_accounts(store, now_us) if has_limits else ()),
         ],
         tallies="".join(f"\n{name}: {task_status.tally_tasks(tasks_by_queue[name])}" for name in tallied),
-        sections=list(_pull_requests(store, tasks, now_us)),
-        reviews=list(islice(_reviews(store, tasks), ROWS_MAX)) if with_report else [],
+        sections=list(_pull_requests(tasks, now_us)),
+        reviews=list(islice(_reviews(tasks), ROWS_MAX)) if with_report else [],
         report=run_report,
     )
 
 
 def _report(
-    store: Tessera, root: Path | None, tasks_by_queue: dict[str, list[UserTask]], advice: Advice
+    store: Tessera, root: Path | None, tasks_by_queue: dict[str, list[UserTask]]
 ) -> Report | None:
     """Report the repository's latest run. If none is recorded, report all the given tasks."""
     run, target = last_run.find(root)
@@ -95,7 +85,7 @@ def _report(
     if root is None or not tasks_by_queue.keys() >= set(run.queues):
         return None
     return report.read(
-        store, run, target, advice, tasks=[task for queue in run.queues for task in tasks_by_queue[queue]]
+        store, run, target, Advice(), tasks=[task for queue in run.queues for task in tasks_by_queue[queue]]
     )
 
 
@@ -161,7 +151,7 @@ def _paused_accounts(store: Tessera, now_us: int) -> Iterator[Row]:
             yield Row(f"account {account}", (account, text, "", "", "", ""))
 
 
-def _pull_requests(store: Tessera, tasks: Sequence[UserTask], now_us: int) -> Iterator[Section]:
+def _pull_requests(tasks: Sequence[UserTask], now_us: int) -> Iterator[Section]:
     """Yield the section with the open pull requests, if there are any."""
     rows = (
         Row(
@@ -170,13 +160,13 @@ def _pull_requests(store: Tessera, tasks: Sequence[UserTask], now_us: int) -> It
                 link.with_advice(
                     f"#{link.number} {waiting_text(link.waiting_for, link.detail)}"
                     f"{' ·' if link.detail else ':'}"
-                    f" {read_title(store, task.task_ids[0])} ({link.url})"
+                    f" {task.title} ({link.url})"
                 ),
-                age(task.last.created_at, now_us),
+                age(task.change.since or task.task.created_at, now_us),
             ),
-            task.last.queue,
-            task.last.task_id,
-            shown_id=task.task_ids[0],
+            task.task.queue,
+            task.task.task_id,
+            shown_id=task.change_id,
         )
         for task in tasks
         if (link := task.pull_request) and link.waiting_for
@@ -185,11 +175,10 @@ def _pull_requests(store: Tessera, tasks: Sequence[UserTask], now_us: int) -> It
         yield Section(PULL_REQUESTS, ("what", "age"), shown, "")
 
 
-def _reviews(store: Tessera, tasks: Sequence[UserTask]) -> Iterator[Problem]:
+def _reviews(tasks: Sequence[UserTask]) -> Iterator[Problem]:
     for task in tasks:
         if (link := task.pull_request) and task.facts.awaits_approval:
-            title = read_title(store, task.task_ids[0])
-            yield Problem("review", str(link), "", task.first.queue, task.last.task_id, title=title)
+            yield Problem("review", str(link), "", task.task.queue, task.task.task_id, title=task.title)
 
 
 def report_lines(found: Report, pull_requests: Container[str]) -> Iterator[Text]:

@@ -13,7 +13,6 @@ import click
 
 from tessera import models
 from tessera.cli.common import options
-from tessera.cli.tasks.coding_queues import coding_queues
 from tessera.core.limits import EVENTS_PAGE_MAX, PAGE_MAX
 from tessera.core.runtime import Runtime, real_runtime
 
@@ -183,6 +182,8 @@ def costs(
       tessera costs --day yesterday
       tessera costs --since 7d --queue builds
     """
+    from tessera.changes.lookups import coding_queues
+
     if day and (since or until):
         raise click.UsageError("--day cannot be combined with --since or --until")
     if day := day or (since if since == until else None):
@@ -190,7 +191,7 @@ def costs(
     report = store.costs(queue, since, until, **labels)
     team_queues = [] if options.wants_json() else coding_queues(store, queue)
     if any(entry.name in team_queues for entry in report.queues):
-        from tessera.cli.tasks.user_tasks import show_costs
+        from tessera.cli.tasks.change_tables import show_costs
 
         show_costs(store, team_queues, report, by_task=not (since or until or labels["labels"]))
     else:
@@ -205,13 +206,21 @@ def costs(
 
 def _show_unmeasured(store: Tessera, report: models.Costs, **filters: Any) -> None:
     """Name the workers of the newest matching tasks, and the agents, that have reported no usage."""
+    from tessera.changes.change import Phase
+    from tessera.changes.lookups import changes_among, coding_queues
     from tessera.changes.names import helper_queues
     from tessera.cli.tasks.waiting_hints import agents_of
     from tessera.core.text.safe_text import one_line
 
-    internal_queues = helper_queues(coding_queues(store, None))  # merging a branch calls no model
+    teams = coding_queues(store)
     tasks = store.find_tasks(limit=PAGE_MAX, **options.given(**filters)).tasks
-    names = {task.worker for task in tasks if task.worker and task.queue not in internal_queues}
+    tasks = [task for task in tasks if task.worker and task.queue not in helper_queues(teams)]
+    # Merging a branch calls no model, so only a change's agents count.
+    coding = [task.task_id for task in tasks if task.queue in teams]
+    landing = {found.task.task_id for found in changes_among(store, coding, phase=Phase.LANDING)}
+    names = {task.worker for task in tasks if task.worker and task.task_id not in landing}
+    for task_id in sorted(landing)[:NAMES_SHOWN_MAX]:
+        names |= {each.worker for each in store.code_change(task_id).rounds if each.worker}
     if not any(filters.values()):  # what an agent does in the user's terminal belongs to no task
         names |= {agent.name for agent in agents_of(store).listed.known}
     if missing := sorted(names - {entry.name for entry in report.workers}):

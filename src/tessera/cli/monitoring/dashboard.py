@@ -1,7 +1,7 @@
 """The data behind `tessera top` and `tessera status`: problems, running tasks, agents and queues.
 
-A team's queue holds coding tasks. Each has internal helper queues, such as the one for landing (merging)
-branches, which are shown as part of it. A job is the tree of tasks that one agent has delegated. `dead` is
+A team's queue holds coding tasks. Each has internal helper queues, such as the one for a workflow's
+checks, which are shown as part of it. A job is the tree of tasks that one agent has delegated. `dead` is
 the API's name for failed, `leased` for running, and a doubt is a warning that a resumed task may behave
 differently.
 """
@@ -24,7 +24,6 @@ from tessera.changes.names import (
     LIMITS_QUEUE,
     POLLING_QUEUE_SUFFIX,
     helper_queues,
-    with_landings,
 )
 from tessera.changes.problems import Kind, kind_of
 from tessera.cli.common import started_agents, text_layout
@@ -37,7 +36,7 @@ from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.locations.default_catalog import default_catalog
 from tessera.core.paging import all_items
 from tessera.core.redaction import redact
-from tessera.core.states import STATES, state_word
+from tessera.core.states import state_word
 from tessera.core.system.identity import host_name
 from tessera.core.task_addresses import agent_name
 from tessera.core.text.money import amount_text, total_text
@@ -121,8 +120,8 @@ def read_dashboard(
     refreshes the dashboard should pass the same instance each time.
 
     Given the store's `url`, the dashboard includes the agents that have joined its queues.
-    `with_report` adds the report of the latest `tessera up` in `root`, which runs git. With `for_people`,
-    its commands name the user's own tasks.
+    `with_report` adds the report of the latest `tessera up` in `root`, which runs git. `for_people` adds the
+    trees of the current jobs.
     """
     stalls = started_agents.stalls(url, store) if url else []  # first, as this may withdraw questions
     counts = store.counts()
@@ -161,23 +160,24 @@ def read_dashboard(
 
     findings = needs.problems
     team = TeamState()
-    if root or with_landings(totals) or LIMITS_QUEUE in totals or kinds[Kind.DEPENDENCY]:
+    teams = [queue.name for queue in queues if queue.coding_agents]
+    if root or teams or LIMITS_QUEUE in totals or kinds[Kind.DEPENDENCY]:
         from tessera.cli.monitoring import change_rows
 
         team = change_rows.read(
             store,
             root,
-            totals,
+            teams,
             now_us,
+            has_limits=LIMITS_QUEUE in totals,
             monitor=monitor,
             has_blocked_tasks=bool(kinds[Kind.DEPENDENCY]),
             busy={worker.worker for worker in workers.workers if worker.tasks},
             stalls=stalls,
             with_report=with_report,
-            for_people=for_people,
         )
-        findings = [change_rows.with_title(store, each, team.states) for each in findings]
-    names = OwnNames(team.states, team.own_ids)
+        findings = [change_rows.with_title(store, each, teams) for each in findings]
+    names = OwnNames(teams, team.own_ids)
     blocked_count = team.blocked_tasks + sum(
         count for kind, count in kinds.items() if kind not in (None, Kind.DEPENDENCY, Kind.IDLE)
     )
@@ -186,7 +186,7 @@ def read_dashboard(
     findings = [*stalls, *findings]
 
     problems = [_problem_row(each, now_us) for each in findings]
-    polling = {name + POLLING_QUEUE_SUFFIX for name in team.states}
+    polling = {name + POLLING_QUEUE_SUFFIX for name in teams}
     at_work = (names.row(row) for row in _running(store, workers.workers, now_us, polling))
     running = [*islice(at_work, ROWS_MAX), *team.idle]
     if root is not None:
@@ -195,7 +195,7 @@ def read_dashboard(
 
     time = f"{counts.as_of[11:19]} UTC"
     figures = (
-        _figures(totals, team.states),
+        _figures(totals, teams),
         f"{blocked_count} blocked" if blocked_count else "",
         f"{kinds[None]}{'+' if has_more else ''} to answer",
         f"{total_text(f'{amount_text(costs.total_usd)} USD', costs.unpriced)} in 24 h",
@@ -223,7 +223,7 @@ def read_dashboard(
             Section(
                 "Queues",
                 ("queue", "", "running", "queued", "waiting", "failed", "done", "USD in 24 h"),
-                _queues(totals, costs, paused, team.states)[:ROWS_MAX],
+                _queues(totals, costs, paused, teams)[:ROWS_MAX],
                 f"No queues yet. {ADD_A_TASK}",
             ),
         ),
@@ -313,16 +313,13 @@ def _running(
             yield Row(f"{task.task_id} {name}", cells, task.queue, task.task_id)
 
 
-def _figures(totals: dict[str, models.QueueHealth], team_states: dict[str, Counter[str]]) -> str:
-    """Count running, ready, waiting and failed tasks. In a team's queue, only the user's tasks count."""
-    plain_queues = [
-        totals[name] for name in totals.keys() - {*team_states, *helper_queues(team_states), LIMITS_QUEUE}
-    ]
-    states = sum(team_states.values(), Counter[str]())
-    running = sum(queue.leased for queue in plain_queues) + states["leased"]
-    ready = sum(queue.ready for queue in plain_queues) + states["ready"]
-    failed = sum(queue.dead for queue in plain_queues) + states["dead"]
-    count = sum(queue.waiting for queue in plain_queues)
+def _figures(totals: dict[str, models.QueueHealth], teams: Sequence[str]) -> str:
+    """Count running, ready, waiting and failed tasks, except those in the internal queues of `teams`."""
+    queues = [totals[name] for name in totals.keys() - {*helper_queues(teams), LIMITS_QUEUE}]
+    running = sum(queue.leased for queue in queues)
+    ready = sum(queue.ready for queue in queues)
+    failed = sum(queue.dead for queue in queues)
+    count = sum(queue.waiting for queue in queues)
     waiting = f"{count} waiting, " if count else ""
     return f"{running} running, {ready} queued, {waiting}{failed} failed"
 
@@ -331,24 +328,20 @@ def _queues(
     totals: dict[str, models.QueueHealth],
     costs: models.Costs,
     paused: frozenset[str],
-    team_states: dict[str, Counter[str]],
+    teams: Sequence[str],
 ) -> list[Row]:
     """Return one row per queue, starting with the queue that has the most unfinished tasks.
 
-    A team's queue counts the user's tasks, and stands for its internal queues too. Those are listed only
-    while they are paused, so that they can be resumed.
+    A team's queue stands for its internal queues too. Those are listed only while they are paused, so that
+    they can be resumed.
     """
     stalled = {name for name, each in totals.items() if each.stalled}
-    totals = totals | {
-        name: structs.replace(totals[name], **{state: states[state] for state in STATES})
-        for name, states in team_states.items()
-    }
     spent = {each.name: [each] for each in costs.queues}
-    for name in team_states:
+    for name in teams:
         landings = name + LANDING_QUEUE_SUFFIX
         if landings not in paused:
             spent.setdefault(name, []).extend(spent.pop(landings, ()))
-    hidden = {*helper_queues(team_states), LIMITS_QUEUE} - paused
+    hidden = {*helper_queues(teams), LIMITS_QUEUE} - paused
     cost = {
         name: _dollars(sum(each.cost_usd for each in parts), sum(each.unpriced for each in parts))
         for name, parts in spent.items()

@@ -1,22 +1,21 @@
 """The trees of delegated tasks that `status`, `top`, `show`, `logs` and `tasks waits` print.
 
-A job is all the tasks that an agent has delegated in one conversation or for one task. A task's parts are
-those that it has delegated in turn. Work has landed once it is merged.
+A job is all the tasks that an agent has delegated in one conversation or for one task, or else a change and
+the tasks that are linked to it. A task's parts are those that it has delegated in turn.
 """
 
 from __future__ import annotations
 
-from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from msgspec import structs
 
+from tessera.changes.lookups import find_change
 from tessera.changes.problems import description_in
 from tessera.cli.common import options, text_layout
 from tessera.cli.monitoring.rows import Row, Section
 from tessera.cli.tasks import retries
-from tessera.cli.tasks.coding_queues import coding_queues
 from tessera.core.errors import TesseraError
 from tessera.core.redaction import redact
 from tessera.core.text.money import amount_text, measured_text
@@ -24,11 +23,16 @@ from tessera.core.text.safe_text import one_line, shortened
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
-    from tessera.models import TaskView, TeamJob, TeamTask
+    from tessera.models import TeamJob, TeamTask
 
 SHOWN_TASKS_MAX: Final = 30  # more than a task may delegate
 _DETAILS_CHARS_MAX: Final = 120
-_STAGE_WORDS: Final = {"working": "running", "unchanged": "no changes", "missing": "not in branch"}
+_STAGE_WORDS: Final = {
+    "working": "running",
+    "unchanged": "no changes",
+    "returned": "left on its branch",
+    "missing": "not in branch",
+}
 
 
 def read(store: Tessera, limit: int, task_id: str | None = None) -> list[TeamJob]:
@@ -48,19 +52,8 @@ def read(store: Tessera, limit: int, task_id: str | None = None) -> list[TeamJob
 def show_job(store: Tessera, task_id: str) -> None:
     """Print the tree that a task belongs to, unless the command was given `--json`."""
     for job in () if options.wants_json() else read(store, SHOWN_TASKS_MAX, task_id):
-        text_layout.write(section(job).table())
-
-
-def hint_at_change(store: Tessera, task: TaskView) -> None:
-    """Point out that the work of a done task has stopped without landing, unless `--json` was given."""
-    if task.state != "done" or options.wants_json() or not coding_queues(store, task.queue):
-        return
-    from tessera.changes.chains import STOPPED
-    from tessera.changes.lookups import chain_of
-
-    with suppress(TesseraError):  # the hint only adds to a command's output
-        if (status := chain_of(store, task.task_id).status) in STOPPED:
-            options.hint(f"The agent has finished, but its work has not landed. The change is: {status}")
+        if job.lead or job.tasks[1:]:
+            text_layout.write(section(job).table())
 
 
 def show_parts(store: Tessera, task_id: str) -> bool:
@@ -68,7 +61,8 @@ def show_parts(store: Tessera, task_id: str) -> bool:
     for job in () if options.wants_json() else read(store, SHOWN_TASKS_MAX, task_id):
         from tessera.monitoring.workflows.jobs import UNFINISHED
 
-        current = retries.current(store, store.task(task_id)).task_id
+        found = find_change(store, task_id)
+        current = found.change.change_id if found else retries.current(store, store.task(task_id)).task_id
         if parts := [structs.replace(task, depth=0) for task in job.tasks if task.parent_id == current]:
             tree = section(structs.replace(job, tasks=parts))
             text_layout.write(structs.replace(tree, title="Parts of this task").table())
@@ -79,11 +73,12 @@ def show_parts(store: Tessera, task_id: str) -> bool:
 def section(job: TeamJob) -> Section:
     """Lay out a job as a tree, below a title with its counts and total cost."""
     total = sum(job.counts.values())
-    counts = ", ".join(f"{count:,} {_stage(name)}" for name, count in job.counts.items())
+    counts = ", ".join(f"{count:,} {stage_word(name)}" for name, count in job.counts.items())
     amount = f"{amount_text(job.cost_usd or 0)} USD"
     cost = measured_text(job.cost_usd, amount, unmeasured=bool(job.unmeasured or job.is_truncated))
     shown = f" ({len(job.tasks):,} of {total:,} shown)" if len(job.tasks) < total else ""
-    title = f"Job of {one_line(job.lead)}: {counts}; cost {cost}{shown}"
+    name = f"Job of {one_line(job.lead)}" if job.lead else "Job"
+    title = f"{name}: {counts}; cost {cost}{shown}"
     return Section(
         title, ("state", "what", "agent", "USD", "details"), list(map(_row, job.tasks)), "", is_tree=True
     )
@@ -102,7 +97,7 @@ def _row(task: TeamTask) -> Row:
     note = redact(description_in(question.question)[1]) if question and not is_review else task.note
     details = (*commits, task.size, task.check and "check passed", task.review, note)
     cells = (
-        _stage(task.stage),
+        stage_word(task.stage),
         branch + ("attempt: " if task.attempt_of else "") + one_line(task.title),
         task.agent or (task.recipient and f"for {task.recipient}"),
         cost if task.cost_usd is not None or task.is_unmeasured else "",
@@ -117,5 +112,6 @@ def _row(task: TeamTask) -> Row:
     )
 
 
-def _stage(name: str) -> str:
+def stage_word(name: str) -> str:
+    """Return the words in which commands show a stage."""
     return _STAGE_WORDS.get(name, name.replace("-", " "))

@@ -1,13 +1,8 @@
-"""The parts of which the dashboard consists: rows, sections, and what it shows about coding agents.
-
-A user's coding task is stored as several internal tasks: a round for each pass of an agent, and a landing
-that merges the branch. The dashboard shows them under the user's own task id and queue.
-"""
+"""The parts of which the dashboard consists: rows, sections, and what it shows about coding agents."""
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct, structs
@@ -65,11 +60,13 @@ class OwnNames:
     """Translates the names of internal tasks and queues to those that the user knows.
 
     Attributes:
-        ids: The user's task for each round or landing.
+        teams: The queues of coding agents.
+        ids: The id of each retried change, by that of its newest task.
         queues: The user's queue for each internal one, or "" if it serves all of them.
     """
 
-    def __init__(self, teams: Iterable[str], ids: Mapping[str, str]) -> None:
+    def __init__(self, teams: Collection[str], ids: Mapping[str, str]) -> None:
+        self.teams = teams
         self.ids = ids
         self.queues = {helper: name for name in teams for helper in helper_queues([name])}
         self.queues[LIMITS_QUEUE] = ""
@@ -88,8 +85,6 @@ class OwnNames:
         """Translate a problem's queue and command."""
         queue = problem.queue or ""
         command = " ".join(map(self.task, problem.command.split(" ")))
-        if problem.type == "stalled" and queue in self.queues:
-            command = "tessera up"
         return structs.replace(problem, command=command, queue=self.queues.get(queue, queue))
 
 
@@ -97,15 +92,13 @@ class TeamState(Struct, frozen=True):
     """The state of a store's teams. The defaults describe a store that has none.
 
     Attributes:
-        states: For each team's queue, the number of the user's tasks by the nearest state of a plain task.
-        own_ids: The user's task for each round or landing.
+        own_ids: The id of each retried change, by that of its newest task.
         blocked_tasks: The number of tasks that a failed dependency blocks.
         idle: Live sessions without a task, and paused accounts.
         tallies: Further lines of the headline, for the teams that `report` does not cover.
         reviews: Pull requests that wait for a person.
     """
 
-    states: dict[str, Counter[str]] = {}
     own_ids: dict[str, str] = {}
     blocked_tasks: int = 0
     findings: list[Finding] = []

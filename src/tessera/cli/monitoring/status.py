@@ -49,7 +49,7 @@ def status(store: Tessera, emit: Any) -> None:
     emit(dashboard, wire=dashboard.status)
     problems = dashboard.status.attention
     if failed_ids := [problem.task_id for problem in problems if problem.type == "dead" and problem.task_id]:
-        hint_at_redo(store, map(dashboard.names.task, failed_ids))
+        hint_at_redo(store, failed_ids)
 
 
 @click.command()

@@ -19,7 +19,6 @@ from rich.console import Console, ConsoleDimensions
 from rich.text import Text
 
 from tessera.changes import steering
-from tessera.changes.names import with_landings
 from tessera.cli import pending_reviews
 from tessera.cli.common import render, text_layout
 from tessera.cli.common.text_layout import Group, Renderable
@@ -128,9 +127,7 @@ class LiveView:
     def _has_agent(self) -> bool:
         """True if the selected row is a coding agent's task."""
         row = self._row
-        return (
-            bool(row.task_id) and not row.dead and row.queue in with_landings(self._dashboard.status.queues)
-        )
+        return bool(row.task_id) and not row.dead and row.queue in self._dashboard.names.teams
 
     @property
     def _may_pause(self) -> bool:

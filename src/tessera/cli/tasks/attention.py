@@ -21,7 +21,7 @@ from tessera.core.text.safe_text import visible
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
-    from tessera.models import DoubtedTask, SentTask, TaskView
+    from tessera.models import DoubtedTask, SentTask
 
 
 @click.command()
@@ -44,7 +44,7 @@ def unread(store: Tessera, sender: str | None, dismiss: bool, as_json: bool) -> 
     from tessera.cli.tasks.results import result_of_task
 
     tasks = list(_unread_tasks(store, sender and waiting_hints.agents_of(store).listed.resolve(sender)))
-    results = (result for task in tasks for result in result_of_task(store, _newest(store, task)))
+    results = (result for task in tasks for result in result_of_task(store, store.task(task.task_id)))
     with byte_streams.opened(byte_streams.STANDARD) as file:
         result_formats.WRITERS["json" if as_json else "text"](results, codecs.getwriter("utf-8")(file))
         file.flush()
@@ -59,18 +59,8 @@ def unread(store: Tessera, sender: str | None, dismiss: bool, as_json: bool) -> 
 
 
 def _unread_tasks(store: Tessera, sender: str | None) -> Iterator[SentTask]:
-    from tessera.changes.sent_rounds import started_as_now
-
     for page in all_pages(store.sent_tasks, sender, PAGE_MAX):
-        yield from (task for task in started_as_now(store, page.tasks) if task.state in ENDED_STATES)
-
-
-def _newest(store: Tessera, task: SentTask) -> TaskView:
-    """Return the task that has the outcome. For a coding task, that is its last attempt to merge."""
-    from tessera.changes.lookups import chain_of
-    from tessera.changes.names import TEAM_QUEUES
-
-    return chain_of(store, task.task_id).last if task.queue in TEAM_QUEUES else store.task(task.task_id)
+        yield from (task for task in page.tasks if task.state in ENDED_STATES)
 
 
 def _mark_read(store: Tessera, tasks: list[SentTask]) -> None:

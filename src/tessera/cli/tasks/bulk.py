@@ -3,8 +3,7 @@
 Each command passes `_change` a function that applies its action to a list of task ids. One run is a change,
 with an id for undoing it. A result's `passed_over` maps each skipped task to the reason.
 
-The API calls a retry `requeue`, and a failed task `dead`. A coding task is stored as done once its agent has
-finished, but continues in later tasks: a landing that merges its branch, and any further rounds of work.
+The API calls a retry `requeue`, and a failed task `dead`.
 
 The decorators from `options` pass each command the open `store` and `emit`, which prints a result as text or
 JSON.
@@ -28,12 +27,11 @@ from tessera.cli.tasks.search import filter_options, worker_named
 from tessera.core import text_tasks
 from tessera.core.errors import NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX, TASKS_PER_CHANGE_MAX
-from tessera.core.paging import all_items, all_pages
+from tessera.core.paging import all_items
 from tessera.core.text.safe_text import visible
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
-    from tessera.monitoring.triage.models import FoundTask
 
 DEFAULT_REASON: Final = "no reason given"
 SAMPLE: Final = 5  # tasks shown before a bulk change
@@ -109,8 +107,8 @@ def requeue_many(
     replays the failure. The command lists those steps first, also with --dry-run. --from-failure discards
     them and keeps the earlier work; in a terminal, it asks for confirmation.
 
-    The exit code is 1 if a task that you named was skipped. Given a coding task that could not land, it
-    retries the step that failed.
+    The exit code is 1 if a task that you named was skipped. A coding task that could not land continues
+    with the step that failed.
 
     Three options also run a finished task again, and take exactly one task. --message gives a coding task
     back to its agent with your comment. --copy leaves the task as it is, and repeats all its steps with their
@@ -128,8 +126,6 @@ def requeue_many(
       tessera retry --error timeout --dry-run
       tessera tasks requeue --state cancelled
     """
-    from tessera.changes.steering import return_to_leads
-
     copy = copy or from_step is not None
     if copy or message is not None:
         _run_again(store, emit, selection, message=message, copy=copy, from_step=from_step)
@@ -164,20 +160,13 @@ def requeue_many(
         )
         is_for_people = click.get_current_context().info_name == "retry" and not options.wants_json()
         if result.passed_over and is_for_people:  # programs expect each id in `requeued` or `passed_over`
-            # A done coding task may have failed in a later round or landing. Retry that one instead.
-            parts = next_steps.failed_parts(store, result.passed_over)
-            parts |= next_steps.failed_retries(store, result.passed_over.keys() & set(selection["task_ids"]))
-            for task_id in parts:
+            later = next_steps.failed_retries(store, result.passed_over.keys() & set(selection["task_ids"]))
+            for task_id in later:
                 del result.passed_over[task_id]
-            result = _apply("retry", requeue, list(parts.values()), result)
+            result = _apply("retry", requeue, list(later.values()), result)
         result.passed_over.update(replaced)
         if on_change == "rerun" and result.requeued:
             options.hint("The changed steps will run again, and repeat their effects and costs.")
-        return_to_leads(store, {*result.requeued.values()})
-        if result.requeued and store.questions(open=True, limit=1).questions:
-            from tessera.landing.dependencies import blocked
-
-            blocked.resume(store)  # workers do this too, but only if they have an admin key
         return result
 
     _change(store, emit, "retry", requeue, ("dead",), preview=preview, **selection)
@@ -212,7 +201,10 @@ def _redo(store: Tessera, emit: Any, task_id: str, message: str) -> None:
 
     new_id = redo(store, task_id, message, person())
     emit(Enqueued(new_id))
-    options.hint(f"Queued again.{start_advice(store, new_id)}")
+    change = store.code_change(new_id).change
+    is_follow_up = change.follows and change.change_id == new_id and not change.round
+    outcome = f"Queued as a follow-up of {change.follows}." if is_follow_up else "Queued again."
+    options.hint(f"{outcome}{start_advice(store, new_id)}")
 
 
 @click.command("cancel")
@@ -234,22 +226,34 @@ def cancel_many(store: Tessera, emit: Any, reason: str | None, is_all: bool, **s
     Example:
       tessera tasks cancel --queue builds --state queued --reason "the branch is gone"
     """
-    from tessera.changes.cancelling import Canceller
+    from tessera.changes.change import Phase
+    from tessera.changes.lookups import changes_among, landing_warning
 
     given = options.given(**selection)
     selects = any(value is not False and str(value).strip() for name, value in given.items() if name != "yes")
     if reason is None and not (selects or is_all):
         everything = command("tasks", "cancel", "--all")
         raise click.UsageError(f"name tasks or give a filter. To cancel every task: {everything}")
-    canceller = Canceller(store, DEFAULT_REASON if reason is None else reason)
     task_ids = selection["task_ids"]
+    may_land: list[str] = []
+
+    def cancel(named: Sequence[str], change_id: str | None) -> Any:
+        result = store.cancel_tasks(named, DEFAULT_REASON if reason is None else reason, change_id=change_id)
+        for found in changes_among(store, named, phase=Phase.LANDING):
+            task_id = found.task.task_id
+            if warning := landing_warning(found):
+                result.cancelled[:] = [each for each in result.cancelled if each != task_id]
+                result.passed_over[task_id] = warning
+            if warning or not found.has_ended:
+                may_land.append(task_id)
+        return result
+
     try:
-        continued = {} if task_ids or selection["state"] else canceller.continued_tasks()
-        _change(store, emit, "cancel", canceller.cancel_many, UNFINISHED, continued=continued, **selection)
+        _change(store, emit, "cancel", cancel, UNFINISHED, **selection)
     except ScopeDenied as error:
         single = command("cancel", task_ids[0] if task_ids else "TASK")
         raise ScopeDenied(f"{error.detail}\nA key for the queue can cancel one task: {single}") from error
-    if canceller.may_land:
+    if may_land:
         raise click.exceptions.Exit(1)
 
 
@@ -382,13 +386,9 @@ def _change(
     dry_run: bool,
     yes: bool,
     preview: Preview | None = None,
-    continued: dict[str, str] | None = None,
     **filters: Any,
 ) -> None:
-    """Run a bulk command such as cancel on the tasks selected by id or filter, and print the result.
-
-    Filters also match the done tasks in `continued`, which maps each to its unfinished round or landing.
-    """
+    """Run a bulk command such as cancel on the tasks selected by id or filter, and print the result."""
     filters = options.given(**filters)
     if (worker := worker_named(store, filters.get("worker"))) != filters.get("worker"):
         options.hint(f"To change tasks, give the worker's full name: --worker {worker}")
@@ -409,8 +409,7 @@ def _change(
         if action in ("retry", "dismiss"):
             filters["unresolved"] = True
         searches = [{**filters, "state": one_state} for one_state in ((state,) if state else default_states)]
-        extra = _continued_matches(store, searches, continued) if continued else []
-        matches = _confirmed_matches(store, searches, extra, action, preview, dry_run=dry_run, yes=yes)
+        matches = _confirmed_matches(store, searches, action, preview, dry_run=dry_run, yes=yes)
         if not dry_run:
             _report(emit, _apply(action, apply, matches))
     elif filters:
@@ -427,7 +426,8 @@ def _change(
             preview(expanded, not yes)
         result = _apply(action, apply, expanded, result)
         _report(emit, result)
-        _advise_on_skipped(store, action, result.passed_over)
+        if action == "retry":
+            _advise_on_skipped(store, result.passed_over)
         if result.passed_over and click.get_current_context().info_name == "retry":
             if may_be_queue and is_unknown_task(store, task_ids[0]):
                 raise NotFound(f"no task or queue is named {task_ids[0]!r}{queue_hint(store, task_ids[0])}")
@@ -435,14 +435,11 @@ def _change(
         _exit_if_skipped(result.passed_over, _ALREADY.get(action, ()))
 
 
-def _advise_on_skipped(store: Tessera, action: str, passed_over: dict[str, str]) -> None:
-    """Suggest what to do about the first few tasks that a retry or a cancel has skipped."""
-    if action not in ("retry", "cancel"):
-        return
+def _advise_on_skipped(store: Tessera, passed_over: dict[str, str]) -> None:
+    """Suggest what to do about the first few tasks that a retry has skipped."""
     for task_id in list(passed_over)[:SAMPLE]:
-        if action == "retry":
-            hint_at_children(store, task_id)
-        if advice := next_steps.advice_for_skipped(store, task_id, action):
+        hint_at_children(store, task_id)
+        if advice := next_steps.advice_for_retry(store, task_id):
             options.hint(advice)
 
 
@@ -509,35 +506,24 @@ def _is_queue(store: Tessera, name: str) -> bool:
     return is_unknown_task(store, name) and any(queue.name == name for queue in store.queues())
 
 
-def _continued_matches(
-    store: Tessera, searches: list[dict[str, Any]], continued: dict[str, str]
-) -> list[FoundTask]:
-    """Return the matching tasks in `continued`, unless `searches` already find their unfinished part."""
-    matched = set(_matching_ids(store, searches, "cancel"))
-    wanted = {task_id for task_id, part in continued.items() if part not in matched}
-    pages = all_pages(store.find_tasks, limit=PAGE_MAX, **searches[0] | {"state": "done"}) if wanted else ()
-    return [task for page in pages for task in page.tasks if task.task_id in wanted]
-
-
 def _confirmed_matches(
     store: Tessera,
     searches: list[dict[str, Any]],
-    extra: list[FoundTask],
     action: str,
     preview: Preview | None,
     *,
     dry_run: bool,
     yes: bool,
 ) -> list[str]:
-    """Preview the matching and `extra` tasks, ask for confirmation in a terminal, and return their ids."""
+    """Preview the matching tasks, ask for confirmation in a terminal, and return their ids."""
     from tessera.monitoring.triage.paging import full_page
 
     now = store.counts().as_of  # the user does not confirm tasks that change after this
     searches = [{"until": now, **search} for search in searches]
-    count = len(extra) + sum(store.count_tasks(**search) for search in searches)
+    count = sum(store.count_tasks(**search) for search in searches)
     _announce(count, action)
     sample = [task for criteria in searches for task in full_page(store.find_tasks, SAMPLE, **criteria).tasks]
-    sample = [*extra, *sample][:SAMPLE]
+    sample = sample[:SAMPLE]
     for task in sample:
         click.echo(f"  {task.task_id}  {task.queue}  {visible(task.title or task.kind)}", err=True)
     if count > len(sample):
@@ -548,7 +534,7 @@ def _confirmed_matches(
         return []
     if not yes and sys.stdin.isatty():
         click.confirm(f"{action.capitalize()} {count}?", abort=True, err=True)
-    return [task.task_id for task in extra] + _matching_ids(store, searches, action)
+    return _matching_ids(store, searches, action)
 
 
 def _matching_ids(store: Tessera, searches: list[dict[str, Any]], action: str) -> list[str]:

@@ -22,20 +22,20 @@ from tessera.cli.common import answers, options
 from tessera.cli.common.command_lines import command
 from tessera.cli.common.unknown_names import expand_task_id
 from tessera.cli.data import erasing
-from tessera.cli.tasks import attention, bulk, logs, next_steps, retries, search
-from tessera.cli.tasks.coding_queues import coding_queues
+from tessera.cli.tasks import attention, bulk, logs, retries, search
 from tessera.cli.tasks.waiting_hints import (
     BLOCKAGE_SECONDS,
     blocking_question,
     describe_blockage,
     hint_at_task,
 )
-from tessera.core.errors import InvalidState, TesseraError
+from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US, WAIT_SECONDS_MAX
 from tessera.core.names import DEFAULT_MAILBOX
 from tessera.core.states import ENDED_STATES
 
 if TYPE_CHECKING:
+    from tessera.changes.models import StoredChange
     from tessera.library import Tessera
 
 _follow = click.option("--follow", is_flag=True, help="If the task was retried, use only its latest retry.")
@@ -62,8 +62,7 @@ def list_(store: Tessera, emit: Any, **filters: Any) -> None:
 
     A retried task has one row, under its newest id. --json also lists the earlier tries.
 
-    A team's task has one row, with its commit and cost. To list its rounds and landings as they are stored,
-    use --json, filter by state, kind or label, or name the merge queue.
+    Unless you filter by state, kind or label, a coding task is shown with its stage, commit and cost.
 
     \b
     Example:
@@ -144,30 +143,29 @@ def waits(store: Tessera, emit: Any, task_id: str, limit: int, after: str | None
 def show_(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
     """Show a task's state, input, result and newest messages.
 
-    The output also suggests commands to run next, and shows the job of a delegated task.
+    The output also suggests commands to run next, and shows the stage of a coding task and the job of a
+    delegated one.
 
     \b
     Example:
       tessera tasks show t_0198c2
     """
-    from tessera.cli.monitoring.job_rows import hint_at_change, show_job
+    from tessera.changes.lookups import find_change
+    from tessera.cli.monitoring.job_rows import show_job
     from tessera.cli.tasks.steps import show_doubts, show_messages
 
     named = store.task(task_id, follow=follow)
     task = retries.current(store, named)
-    emit(task, wire=named)
+    is_retried = task.task_id != named.task_id and named.state in retries.RETRYABLE
+    found = None if options.wants_json() else find_change(store, task.task_id)
+    emit(_with_change(store, found) if found else task, wire=named if is_retried else task)
     _show_result(store, task, "Result")
     show_messages(store, emit, task.task_id)
     show_doubts(store, emit, task.task_id)
     show_job(store, task.task_id)
-    hint_at_change(store, task)
     if not options.wants_json():
         hint_at_task(store, task)
-    if task.depends_on and task.attempts > task.failures + 1 and coding_queues(store, task.queue):
-        options.hint(
-            "Its attempts include the checks of whether its dependencies had landed, which ran no agent."
-        )
-    if task.task_id != named.task_id:
+    if is_retried:
         advice = " Add --follow to use that task." if options.wants_json() else ""
         click.echo(f"The task was retried as {task.task_id}.{advice}", err=True)
 
@@ -223,7 +221,7 @@ def wait(store: Tessera, emit: Any, task_ids: tuple[str, ...], timeout: float | 
     """Wait until tasks have ended, and print their results.
 
     Exits 0 if all are done, and 1 otherwise, on timeout, or if one needs a failed task. A retry counts only
-    with --follow.
+    with --follow. A coding task is done once its work is delivered, and its retries always count.
 
     \b
     Example:
@@ -252,7 +250,7 @@ def wait(store: Tessera, emit: Any, task_ids: tuple[str, ...], timeout: float | 
             )
     if unfinished and timeout is not None and elapsed_us() >= until_us:
         click.echo(f"{unfinished} of {len(seen)} tasks had not ended after {timeout:g} s.", err=True)
-    if any(task.state != "done" for task in seen.values()):
+    if not all(_is_success(store, task) for task in seen.values()):
         raise click.exceptions.Exit(1)
 
 
@@ -282,6 +280,22 @@ def send(store: Tessera, emit: Any, task_id: str, value: Any, mailbox: str, key:
     emit(store.send_message(task_id, answers.text_or_json(value), mailbox=mailbox, key=key))
 
 
+def _with_change(store: Tessera, found: StoredChange) -> Any:
+    from tessera.cli.tasks.change_views import with_stage
+
+    return with_stage(store, found)
+
+
+def _is_success(store: Tessera, task: models.TaskView) -> bool:
+    """Return True if a task is done. An old release also stored rejected work as done."""
+    from tessera.changes.state import FINISHED, final_status
+
+    if task.state != "done":
+        return False
+    found = retries.ended_change(store, task)
+    return found is None or final_status(found.change, found.task.state) in FINISHED
+
+
 def _show_result(store: Tessera, task: models.TaskView, heading: str) -> None:
     """Print the whole output of a task that is done, unless the command was given `--json`."""
     if task.state != "done" or options.wants_json():
@@ -304,6 +318,10 @@ def _ended(store: Tessera, task_id: str, seconds_left: Callable[[], float], foll
     while True:
         seconds = min(longest, max(0.0, seconds_left()))
         task = store.task(task_id, wait_seconds=seconds, follow=follow)
+        found = retries.ended_change(store, task)
+        if found and found.task.task_id != task.task_id:
+            task = found.task
+            task_id = task.task_id
         if task.state in ENDED_STATES or not seconds:
             return task
         if question := blocking_question(store, task):
@@ -330,19 +348,15 @@ def cancel(store: Tessera, emit: Any, task_id: str, reason: str | None, reason_o
       tessera cancel t_0198c2
       tessera cancel t_0198c2 "no longer needed"
     """
-    from tessera.changes.cancelling import Canceller
+    from tessera.changes.cancelling import cancel as cancel_task
+    from tessera.changes.lookups import find_change
 
     reasons = [text for text in (reason, reason_option) if text is not None]
     if len(reasons) > 1:
         raise click.UsageError('give one reason, as in: tessera cancel TASK "no longer needed"')
     task_id = retries.latest_id(store, task_id)
-    try:
-        cancelled = Canceller(store, reasons[0] if reasons else bulk.DEFAULT_REASON).cancel(task_id)
-    except InvalidState as error:
-        if advice := next_steps.advice_for_skipped(store, task_id, "cancel"):
-            raise InvalidState(f"{error.detail}. {advice}", **error.extra) from None
-        raise
-    if options.wants_json() or not next_steps.is_internal(cancelled):
+    cancelled = cancel_task(store, task_id, reasons[0] if reasons else bulk.DEFAULT_REASON)
+    if options.wants_json() or find_change(store, task_id) is None:
         emit(cancelled)
     else:
         click.echo(f"{task_id}: cancelled")

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from tessera.cli.common import options
-from tessera.cli.tasks.next_steps import hint_at_children, hint_at_redo, own_id
+from tessera.cli.tasks.next_steps import hint_at_children, hint_at_redo
 from tessera.cli.tasks.waiting_hints import WaitReporter
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ POLLS_PER_REASON: Final = 5  # finding out why a task waits takes three more req
     "--all",
     "is_complete",
     is_flag=True,
-    help="With --follow --json, also follow the transcript, merge tasks and requested changes.",
+    help="With --follow --json, also follow the transcript, and the rounds of a coding task.",
 )
 @click.option("--no-transcript", is_flag=True, help="Leave out prompts, messages, commands and output.")
 @options.prints
@@ -67,7 +67,7 @@ def logs(
     from tessera.cli.monitoring.job_rows import show_parts
     from tessera.cli.tasks.timeline import Printer, TimelineReader
 
-    # Read only the task's own history, without its transcript and follow-up tasks.
+    # Read only the task's own history, without its transcript and rounds.
     is_alone = follow and options.wants_json() and not is_complete
     reader = TimelineReader(store, task_id, with_transcript=not no_transcript, is_alone=is_alone)
     timeline = reader.read()
@@ -96,6 +96,5 @@ def logs(
     show_parts(store, task_id)
     hint_at_children(store, task_id)
     if reader.dead is not None:
-        retry_id = own_id(store, task_id, reader.dead)
-        options.hint(f"Retry: tessera retry {retry_id}")
-        hint_at_redo(store, [retry_id])
+        options.hint(f"Retry: tessera retry {reader.dead}")
+        hint_at_redo(store, [reader.dead])

@@ -14,12 +14,11 @@ from typing import Any, get_args
 import click
 
 from tessera.changes import steering
+from tessera.changes.lookups import coding_queues
 from tessera.changes.reviews.verdicts import Decision
-from tessera.changes.rounds import Round
 from tessera.cli import pending_reviews
 from tessera.cli import review as reviews
 from tessera.cli.common import answers, options, text_layout
-from tessera.cli.tasks.coding_queues import coding_queues
 from tessera.cli.workers.steering import person
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.names import DEFAULT_MAILBOX
@@ -64,7 +63,7 @@ def answer(
         raise click.UsageError("expected one ANSWER: put quotes around text that contains spaces")
     if task_id is None:
         open_questions = list(all_open_questions(store, None))
-        if open_questions and not options.wants_json() and coding_queues(store, None):
+        if open_questions and not options.wants_json() and coding_queues(store):
             text_layout.write(
                 text_layout.Group(*(_with_task(store, question) for question in open_questions))
             )
@@ -171,7 +170,7 @@ def _question(store: Tessera, name: str) -> Question:
 def _is_coding_task(store: Tessera, task_id: str) -> bool:
     """Return True for a coding task. Store errors propagate, so that an outage cannot misdirect the text."""
     try:
-        return bool(Round.newest(store, task_id))
+        return bool(store.code_change(task_id))
     except InvalidState:
         return False
 

@@ -21,9 +21,11 @@ from tessera.cli.common.command_lines import command
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied, TesseraError
 from tessera.core.limits import PAGE_DEFAULT
 from tessera.core.names import SUSPECT_PREFIX
+from tessera.core.states import ENDED_STATES
 from tessera.core.text.safe_text import visible
 
 if TYPE_CHECKING:
+    from tessera.changes.models import StoredChange
     from tessera.library import Tessera
     from tessera.models import FoundTask, TaskLine, TaskView
 
@@ -36,8 +38,19 @@ _CHOICE: Final = (
 )
 
 
+def ended_change(store: Tessera, task: TaskView) -> StoredChange | None:
+    """Return the change of a task that has ended, if it has one. It may continue in another task."""
+    from tessera.changes.lookups import find_change
+
+    with suppress(TesseraError):  # the command can do with the task itself
+        return find_change(store, task.task_id) if task.state in ENDED_STATES else None
+    return None
+
+
 def current(store: Tessera, task: TaskView) -> TaskView:
-    """Return the retry that has replaced a task, or else the task itself."""
+    """Return the retry that has replaced a task, or else the task itself. A change has its newest task."""
+    if found := ended_change(store, task):
+        return found.task
     if task.state in RETRYABLE:
         with suppress(TesseraError):  # the retry may be in a queue that this key cannot read
             latest = store.task(task.task_id, follow=True)
@@ -52,7 +65,9 @@ def latest_id(store: Tessera, task_id: str, *, or_cancelled: bool = True) -> str
     """Return the id of the retry that has replaced a task, or else `task_id`, which may be unknown."""
     with suppress(TesseraError):
         if or_cancelled:
-            return store.task(task_id, follow=True).task_id
+            task = store.task(task_id, follow=True)
+            found = ended_change(store, task)
+            return (found.task if found else task).task_id
         return current(store, store.task(task_id)).task_id
     return task_id
 

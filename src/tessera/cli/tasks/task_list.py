@@ -1,17 +1,17 @@
 """Print lists of tasks for people, with one row for each of the user's tasks.
 
 A retry is stored as a new task, and is listed in place of the one that it replaces. Coding tasks get a table
-of their own, in which their internal follow-up tasks are folded into one row.
+of their own, and a team's internal tasks are left out.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from tessera.changes.lookups import coding_queues
 from tessera.changes.names import helper_queues
 from tessera.cli.common import render
 from tessera.cli.tasks import retries
-from tessera.cli.tasks.coding_queues import coding_queues
 from tessera.cli.tasks.views import TitledTasks
 from tessera.models import Overview, TaskLine, TaskView
 
@@ -43,9 +43,9 @@ def show(store: Tessera, limit: int, after: str | None, **filters: Any) -> None:
     plain = [task for task in tasks if task.queue not in folded_queues]
     team_table = None
     if len(plain) < len(tasks):
-        from tessera.cli.tasks import user_tasks
+        from tessera.cli.tasks import change_tables
 
-        team_table = user_tasks.table(store, team_queues, {task.task_id for task in tasks})
+        team_table = change_tables.table(store, [task.task_id for task in tasks if task.queue in folded_queues])
     titles = {task_id: line.title for task_id, line in lines.items()}
     render.show(TitledTasks(plain, cursor, titles=titles, team_table=team_table))
     listing.explain()

@@ -1,7 +1,7 @@
 """Build the timeline that `tessera logs` prints: a task's history and transcript, in time order.
 
-The history comes from the task's results, notes, questions and events. The timeline also includes follow-up
-tasks: merge tasks ("landings") and tasks to make requested changes.
+The history comes from the task's results, notes, questions and events. For a change, it also has the
+end of each round, and marks what the merge worker did as "landing".
 
 A retry is stored as a new task, and a task together with its retries is its lineage. `dead` is the API's name
 for a task that has failed permanently.
@@ -20,7 +20,8 @@ from msgspec import Struct, structs
 
 from tessera import models
 from tessera.changes import lookups
-from tessera.changes.lookups import REQUEUES_MAX
+from tessera.changes.change import Phase
+from tessera.changes.models import StoredChange
 from tessera.changes.state import state_of
 from tessera.cli.common import answer_text, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
@@ -41,6 +42,7 @@ from tessera.queue.transcripts import display
 from tessera.queue.transcripts.models import TranscriptEntry
 
 EVENT_PAGES_MAX: Final = 20  # per read; the event log has no index by task
+REQUEUES_MAX: Final = 20  # earlier tasks that are followed back
 _PREFIX_CHARS: Final = 37  # an entry's time and label
 # The events to show, by their label. Results, notes and questions are read directly, as events lack their
 # text.
@@ -51,7 +53,9 @@ _EVENTS: Final = {
     "park_expired": "park expired", "edited": "edited", "held_back": "waits for a retry",
 }  # fmt: skip
 _INDENT: Final = "    "
-# A landing gives up its lease whenever it waits, and is edited to wake it.
+# These are the merge worker's while a change is landing.
+_OF_LEASES: Final = (*_EVENTS.values(), "failed")
+# The merge worker gives up its lease whenever it waits, and the task is edited to wake it.
 _ROUTINE: Final = ("landing dependencies ended", "landing edited", "landing released")
 _STYLES: Final = {"command": "bold", "tool": "bold", "thought": "dim", "permission": "yellow"}
 
@@ -91,16 +95,9 @@ class HistoryReader:
         self._seen: set[Entry] = set()
         self._incomplete: str | None = None
 
-    def read(self, related: Sequence[models.TaskView]) -> tuple[TaskHistory, list[Entry]]:
-        """Return the history entries that are new since this method was last called.
-
-        The result is `(history, others)`. `history` covers this reader's task and any tasks that `tessera
-        retry` created to replace it. `others` holds the entries of the tasks in `related`.
-        """
-        lineage = self.lineage()
-        latest = lineage[-1]
-        lineage_ids = {task.task_id for task in lineage}
-        tasks = lineage + [task for task in related if task.task_id not in lineage_ids]
+    def read(self, tasks: Sequence[models.TaskView]) -> TaskHistory:
+        """Return the entries of `tasks` that earlier calls have not returned. The last task is the newest."""
+        latest = tasks[-1]
         handover = self._store.handover(latest.task_id)
         entries = [entry for task in tasks for entry in self._entries(task)] + list(self._events(tasks))
         if progress := handover.progress:
@@ -108,8 +105,6 @@ class HistoryReader:
         entries = [entry for entry in entries if entry not in self._seen]
         entries.sort(key=lambda entry: entry.at)
         self._seen.update(entries)
-        others = [entry for entry in entries if entry.task_id not in lineage_ids]
-        entries = [entry for entry in entries if entry.task_id in lineage_ids]
         return TaskHistory(
             latest.task_id,
             handover.title,
@@ -118,7 +113,7 @@ class HistoryReader:
             entries,
             self._incomplete,
             latest.wait_reason,
-        ), others
+        )
 
     def lineage(self) -> list[models.TaskView]:
         """Return this reader's task together with its earlier and later retries, oldest first.
@@ -175,7 +170,7 @@ class HistoryReader:
             error = task.last_error and redact(task.last_error, brief)
             yield Entry(task.updated_at, task_id, "dead", None, None if is_shown else error)
 
-    def _events(self, tasks: list[models.TaskView]) -> Iterator[Entry]:
+    def _events(self, tasks: Sequence[models.TaskView]) -> Iterator[Entry]:
         """Yield history entries for `tasks` from the event log.
 
         Each call reads the log from where the previous call stopped, up to the time when any of `tasks` last
@@ -236,12 +231,12 @@ class Recorded(Struct, frozen=True):
 
 
 class Timeline(TaskHistory, frozen=True, omit_defaults=True):
-    """A task's history, plus the history of its follow-up tasks and the transcripts.
+    """A task's history and transcript.
 
     Attributes:
-        related: The history entries of follow-up tasks, which merge the task's branch or address a review.
-        transcript: The transcript entries of the task and its follow-up tasks.
-        change_state: The state of the work as a whole, if the task is done and has follow-up tasks.
+        related: For a change, the ends of its rounds and what the merge worker did.
+        transcript: The transcript entries of the task and its retries.
+        change_state: The stage of a change, or its status once it has ended.
     """
 
     related: list[Entry]
@@ -257,13 +252,12 @@ class Timeline(TaskHistory, frozen=True, omit_defaults=True):
 class TimelineReader:
     """A reader for the entries that `tessera logs` prints. Each `read` returns only new entries.
 
-    The entries cover the task, its retries, and follow-up tasks such as merging its branch. With
-    `is_alone=True`, only the history of the task and its retries is read: no steps, no transcripts and no
-    follow-up tasks.
+    The entries cover the task and its retries. With `is_alone=True`, only their history is read: no steps,
+    no transcripts and no rounds.
 
     Attributes:
-        running: The id of one of these tasks that was unfinished at the last `read`, or None.
-        dead: The id of one of these tasks that failed permanently and was not requeued, or None.
+        running: The id of the newest task if it was unfinished at the last `read`, or None.
+        dead: The id with which to retry that task if it has failed permanently, or None.
     """
 
     def __init__(self, store: Tessera, task_id: str, *, with_transcript: bool, is_alone: bool) -> None:
@@ -271,7 +265,8 @@ class TimelineReader:
         self._task_id = task_id
         self._with_transcript = with_transcript
         self._is_alone = is_alone
-        self._links: dict[str, str] = {}  # what each landing was last seen to wait for
+        self._link = ""  # what the pull request was last seen to wait for
+        self._round_entries: set[Entry] = set()
         self._history = HistoryReader(store, task_id)
         self._cursors: defaultdict[str, int] = defaultdict(int)
         self._step_cursors: defaultdict[str, int] = defaultdict(int)
@@ -282,37 +277,51 @@ class TimelineReader:
 
     def read(self) -> Timeline:
         """Return the entries that earlier calls have not returned."""
+        found = lookups.find_change(self._store, self._task_id)
+        tasks = self._tasks_of(found) if found else self._history.lineage()
+        history = self._history.read(tasks)
+        self.running = None if history.state in ENDED_STATES else history.task_id
+        own_id = found.change.change_id if found else history.task_id
+        self.dead = own_id if history.state == "dead" else None
         if self._is_alone:
-            history, _ = self._history.read(())
-            self.running = None if history.state in ENDED_STATES else history.task_id
-            self.dead = history.task_id if history.state == "dead" else None
             return Timeline(**structs.asdict(history), related=[], transcript=[])
-        store = self._store
-        # The task and its follow-up tasks, each with its role, such as "landing".
-        chain = lookups.steps_of(lambda name, follow: store.task(name, follow=follow), self._task_id)
-        roles = {task.task_id: role for role, task in chain}
-        history, others = self._history.read([task for _, task in chain])
-        related = [structs.replace(entry, type=f"{roles[entry.task_id]} {entry.type}") for entry in others]
-        related += [entry for role, task in chain if role == "landing" for entry in self._waiting(task)]
-        history = self._with_steps(history, [task.task_id for _, task in chain])
+        history = self._with_steps(history, [task.task_id for task in tasks])
         transcript: list[Recorded] = []
-        for _, task in chain if self._with_transcript else ():
+        for task in tasks if self._with_transcript else ():
             if task.task_id not in self._complete:
                 transcript += self._recorded(task.task_id)
             if task.state in ENDED_STATES:
                 self._complete.add(task.task_id)
-        self.running = next((task.task_id for _, task in chain if task.state not in ENDED_STATES), None)
-        replaced = {task.requeued_from for _, task in chain}
-        dead = (task.task_id for _, task in chain if task.state == "dead" and task.task_id not in replaced)
-        self.dead = next(dead, None)
-        is_change = history.state == "done" and "landing" in roles.values()
-        state = self._change_state(chain[0].task.task_id) if is_change else None
-        return Timeline(**structs.asdict(history), related=related, transcript=transcript, change_state=state)
+        timeline = Timeline(**structs.asdict(history), related=[], transcript=transcript)
+        return self._with_change(timeline, found) if found else timeline
 
-    def _change_state(self, first_id: str) -> str:
-        chain = lookups.chain_of(self._store, first_id)
-        state = state_of(chain, lookups.facts_of(self._store, chain))
-        return str(state.shown_status if chain.has_ended else state.stage)
+    def _tasks_of(self, found: StoredChange) -> list[TaskView]:
+        earlier = []
+        for task_id in found.task_ids[-REQUEUES_MAX - 1 :]:
+            with suppress(NotFound, Forbidden):  # removed by retention, or in a queue that the key cannot read
+                earlier += [self._store.task(task_id)] if task_id != found.task.task_id else []
+        return [*earlier, found.task]
+
+    def _with_change(self, timeline: Timeline, found: StoredChange) -> Timeline:
+        """Add a change's rounds and stage, and set the merge worker's entries apart from the agent's."""
+        moves = list(_round_entries(found))
+        moved_at = {entry.at for entry in moves}
+        related = [entry for entry in moves if entry not in self._round_entries]
+        self._round_entries.update(moves)
+        entries = []
+        for entry in timeline.entries:
+            if entry.type == "released" and entry.at in moved_at:
+                continue
+            _, phase = lookups.phase_at(found.change, found.rounds, entry.at)
+            if phase is Phase.LANDING and entry.type in _OF_LEASES:
+                related.append(structs.replace(entry, type=f"landing {entry.type}"))
+            else:
+                entries.append(entry)
+        related += self._waiting(found)
+        related.sort(key=lambda entry: entry.at)
+        state = state_of(found.change, lookups.facts_of(self._store, found))
+        word = state.status if found.has_ended else state.stage
+        return structs.replace(timeline, entries=entries, related=related, change_state=str(word))
 
     def _with_steps(self, history: TaskHistory, task_ids: list[str]) -> TaskHistory:
         """Return `history` plus entries for the new steps of the tasks in `task_ids`.
@@ -342,21 +351,18 @@ class TimelineReader:
             history, entries=sorted(entries, key=lambda entry: entry.at), incomplete=incomplete
         )
 
-    def _waiting(self, landing: TaskView) -> Iterator[Entry]:
-        """Yield a timeline entry that says what a pull request is waiting for.
-
-        `landing` is the task that will merge the pull request. Nothing is yielded if the pull request's
-        status has not changed since the last call.
-        """
-        if landing.state != "ready" or not landing.not_before:
+    def _waiting(self, found: StoredChange) -> Iterator[Entry]:
+        """Yield what a change's pull request is waiting for, unless that is the same as at the last call."""
+        task = found.task
+        if task.state != "ready" or not task.not_before or found.change.phase is not Phase.LANDING:
             return
         from tessera.landing.lifecycle import pull_request_state
 
-        saved = pull_request_state.read(self._store.handover(landing.task_id).checkpoint)
+        saved = pull_request_state.read(found.checkpoint)
         link = saved.link if saved and saved.waiting_for else None
-        if link and self._links.get(landing.task_id) != str(link):
-            self._links[landing.task_id] = str(link)
-            yield Entry(landing.updated_at, landing.task_id, "landing waits", None, str(link))
+        if link and self._link != str(link):
+            self._link = str(link)
+            yield Entry(task.updated_at, task.task_id, "landing waits", None, self._link)
 
     def _recorded(self, task_id: str) -> Iterator[Recorded]:
         more = True
@@ -368,6 +374,16 @@ class TimelineReader:
                 for entry in filter(display.is_shown, page.entries):
                     details = (entry.attempt, entry.label, entry.exit_code, entry.omitted_bytes)
                     yield Recorded(entry.at, task_id, entry.kind, None, entry.text, *details)
+
+
+def _round_entries(found: StoredChange) -> Iterator[Entry]:
+    """Yield each hand-over of a change to the merge worker, and each return to an agent."""
+    for each in found.rounds:
+        is_result = each.number == found.change.round and found.change.phase is not Phase.LANDING
+        if each.submitted_at and not is_result and not found.change.source:
+            yield Entry(each.submitted_at, each.task_id, "agent done", each.worker, json_text(each.output))
+        if each.ended_at and each.why:
+            yield Entry(each.ended_at, each.task_id, "sent back", None, redact(each.why))
 
 
 class Printer:
@@ -382,7 +398,7 @@ class Printer:
         self._layout = display.Layout()
         self._task_id: str | None = None
         self._has_transcript = False
-        self._released: set[str] = set()  # landings whose next lease only continues the previous one
+        self._released: set[str] = set()  # tasks whose next lease only continues the previous one
 
     def texts(self, entries: Iterable[Entry | Recorded], *, is_live: bool = False) -> Iterator[Renderable]:
         """Format entries of a task's history and transcript for the terminal.
@@ -404,6 +420,8 @@ class Printer:
     def _is_routine(self, entry: Entry) -> bool:
         if entry.type == "landing released":
             self._released.add(entry.task_id)
+        elif entry.type == "agent done":
+            self._released.discard(entry.task_id)
         elif entry.type == "landing started" and entry.task_id in self._released:
             self._released.remove(entry.task_id)
             return True

@@ -8,6 +8,7 @@ input, and a receipt is the proof of a submitted result.
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from collections.abc import Iterable
 from typing import Final
 
@@ -122,6 +123,11 @@ def _first_lines(lines: list[str], limit: int) -> str:
 
 @view
 def _task(task: models.TaskView) -> Renderable:
+    return task_facts(task)
+
+
+def task_facts(task: models.TaskView, stage: str = "", details: Mapping[str, str | None] = {}) -> Renderable:
+    """Show a task. A change has a `stage` next to its state, and `details` that add or replace fields."""
     words = text_tasks.words_of(task.brief, task.labels)
     sender = task_addresses.sender_of(task.labels)
     input_text = redact(
@@ -142,10 +148,11 @@ def _task(task: models.TaskView) -> Renderable:
         "created": moment(task.created_at),
         "updated": moment(task.updated_at),
         "input": _first_lines(_with_plain_spaces(input_text).split("\n"), BRIEF_LINES),
-        "next": "\n".join(_next_steps(task)),
     }
+    facts = {**facts, **details, "next": "\n".join(_next_steps(task))}
+    state = shown_state(task.state, task.wait_reason)
     return text_layout.Facts(
-        f"{task.task_id}: {shown_state(task.state, task.wait_reason)}",
+        f"{task.task_id}: {state}" + (f" ({stage})" if stage not in ("", state) else ""),
         facts,
         "waiting" if task.wait_reason else task.state,
     )

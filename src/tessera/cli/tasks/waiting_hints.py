@@ -228,7 +228,7 @@ def _why_unclaimed(store: Tessera, task: TaskView) -> str:
 
 def start_command(store: Tessera, queue: str) -> str:
     """Return the command that starts the right kind of worker for a queue."""
-    from tessera.cli.tasks.coding_queues import coding_queues
+    from tessera.changes.lookups import coding_queues
     from tessera.monitoring.queue_advice import worker_arguments
 
     if coding_queues(store, queue):
