@@ -28,6 +28,7 @@ from tessera.claims.configured_log import lazy_log, open_local_log
 from tessera.core import key_files, trace_context
 from tessera.core.errors import InvalidRequest, ScopeDenied, Unauthorized, Unavailable
 from tessera.core.limits import SECOND_US
+from tessera.core.locations import repository_store
 from tessera.core.locations.git_layout import is_agents_process
 from tessera.core.locations.store_paths import path_of
 from tessera.core.locations.store_urls import (
@@ -57,6 +58,7 @@ if TYPE_CHECKING:
     from tessera.storage.app_connections import AppInbox, InboxForTests
     from tessera.storage.port import AsyncEngine, Engine, LoopWrites, Verb
     from tessera.storage.transfer_tables import Source, Target
+    from tessera.team.started.autostart import AutoStart
 
 POLL_SECONDS = 0.1  # polling interval of an operation that waits
 D1_POLL_SECONDS = 1  # longer on D1, where every poll is a billed request
@@ -91,15 +93,39 @@ def open(url: Where | None = None, *, key: str | None = None, runtime: Runtime |
     """
     url = resolve_store_url(url)
     if is_service(url):
-        from tessera.client import Client  # imported lazily: a local store does not need it
-
-        return Client(url, key, runtime=runtime)
+        return _client(url, key, runtime or real_runtime())
     if url.startswith(TASK_SCHEME):
         from tessera.client.task_socket import TaskTransport
 
         return Tessera(TaskTransport(url.removeprefix(TASK_SCHEME)))
-    store = Tessera(_transport(url, runtime or real_runtime()))
+    return _local_store(url, key, runtime or real_runtime())
+
+
+def _local_store(url: str, key: str | None, runtime: Runtime, *, is_guarded: bool = False) -> Tessera:
+    transport = _transport(url, runtime, is_guarded=is_guarded)
+    transport.auto_start = auto_start_for(url, runtime)
+    store = Tessera(transport)
     return store if key is None else store.as_key(key)
+
+
+def _client(url: str, key: str | None, runtime: Runtime) -> Tessera:
+    from tessera.client.synchronous import Client, HttpTransport  # a local store does not need it
+
+    client = Client(url, key, runtime=runtime)
+    if hook := auto_start_for(url, runtime):
+        assert isinstance(client.door, HttpTransport)
+        client.door.after_request = hook.after_request
+    return client
+
+
+def auto_start_for(url: str, runtime: Runtime) -> AutoStart | None:
+    """Return the hook that starts the team of a store's repository, or None if no repository uses it."""
+    repository = repository_store.using(url)
+    if repository is None:
+        return None
+    from tessera.team.started.autostart import AutoStart
+
+    return AutoStart(repository, runtime)
 
 
 def open_for_command(url: Where, *, key: str | None = None, runtime: Runtime | None = None) -> Tessera:
@@ -110,8 +136,7 @@ def open_for_command(url: Where, *, key: str | None = None, runtime: Runtime | N
     url = resolve_store_url(url)
     if not is_database(url):
         return open(url, key=key, runtime=runtime)
-    store = Tessera(_transport(url, runtime or real_runtime(), is_guarded=True))
-    return store if key is None else store.as_key(key)
+    return _local_store(url, key, runtime or real_runtime(), is_guarded=True)
 
 
 def restore(
@@ -310,6 +335,7 @@ class LocalTransport:
         self._secret_sha256 = secret_sha256
         self._key_file = ""
         self.test_inbox: InboxForTests | None = None  # set for a temporary store
+        self.auto_start: AutoStart | None = None  # set if a repository uses the store
         self._owner = structs.replace(OWNER, is_agent=is_agents_process())
 
     def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
@@ -343,6 +369,8 @@ class LocalTransport:
                 if row.reads
                 else engine.submit(run, caller, request).result()
             )
+            if self.auto_start and not row.reads and self.auto_start.applies(caller, request):
+                self.auto_start.start(Tessera(self))
             if not seconds or long_polling.ends_wait(response):
                 return response
             left = (until_us - self._runtime.elapsed_us()) / SECOND_US
@@ -371,6 +399,7 @@ class LocalTransport:
             self._engine, self._runtime, self._keeper, digest(secret), self._log, self._poll_seconds
         )
         other.test_inbox = self.test_inbox
+        other.auto_start = self.auto_start
         other._key_file = secret.path if isinstance(secret, key_files.FileKey) else ""
         return other
 

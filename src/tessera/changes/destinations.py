@@ -1,7 +1,7 @@
 """Decide which queues to offer to a user who adds a task by typing its text.
 
-The offer depends on the caller's API key, and `enqueue` and `define_queue` enforce the same rules. A queue
-that has a merge queue is for coding agents. The queues that those use internally are never offered.
+The offer depends on the caller's API key, and `enqueue` and `define_queue` enforce the same rules. The queues
+that coding agents use internally are never offered.
 """
 
 from __future__ import annotations
@@ -12,12 +12,13 @@ from msgspec import Struct, json
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.changes.names import helper_queues, with_landings
+from tessera.changes.names import helper_queues
 from tessera.core.limits import SECOND_US, WORKER_GONE_SECONDS
 from tessera.core.names import EFFECT_RANK
 from tessera.core.runtime import Runtime
 from tessera.core.text_tasks import DEFAULT_KIND
 from tessera.queue.rows import QueueRow
+from tessera.queue.state import queue_settings
 from tessera.storage.port import Transaction
 
 CODING_KIND: Final = "code"
@@ -40,7 +41,7 @@ def destinations(tx: Transaction, runtime: Runtime, caller: Caller, request: Non
         return Destinations()
     queues: list[QueueRow] = tx.all("all_queues")
     names = {queue.name for queue in queues}
-    coding_queues = with_landings(names)
+    coding_queues = {queue.name for queue in queues if queue_settings.get(tx, queue, "coding_agents")}
     excluded = helper_queues(coding_queues) | {queue.name for queue in queues if queue.workspace_id}
     kinds = {}
     for name in sorted(names - excluded):

@@ -42,6 +42,7 @@ class HttpTransport:
         self.retry_policy = retry_policy
         self.runtime = runtime
         self._connections = connections
+        self.after_request: Callable[[Tessera, str, bytes], None] | None = None  # starts a repository's team
 
     def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
         """Send an operation, retrying when that is safe. Return its response or raise its error."""
@@ -51,7 +52,7 @@ class HttpTransport:
         while True:
             tries += 1
             try:
-                return self._send(sent)
+                response = self._send(sent)
             except TesseraError as error:
                 if self.wire.rotate_key(sent, error):
                     continue
@@ -61,11 +62,17 @@ class HttpTransport:
                         error.definite = False  # an earlier attempt may have taken effect
                     raise
                 may_have_applied |= not error.definite
+            else:
+                if self.after_request:
+                    self.after_request(Tessera(self), verb, ask)
+                return response
             self.runtime.sleep(pause)
 
     def as_key(self, secret: str) -> HttpTransport:
         """Return a transport that shares these connections but uses another API key."""
-        return HttpTransport(self.wire.with_key(secret), self.retry_policy, self.runtime, self._connections)
+        other = HttpTransport(self.wire.with_key(secret), self.retry_policy, self.runtime, self._connections)
+        other.after_request = self.after_request
+        return other
 
     def close(self) -> None:
         """Close the connections."""

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from collections.abc import Callable, Iterable, Sequence
 from configparser import ConfigParser
-from typing import Any
+from functools import partial
+from typing import Any, cast
 
 from msgspec.structs import replace
 
@@ -15,10 +17,11 @@ from tessera.core.locations.store_urls import Where, resolve_store_url
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.settings import Settings, from_environ
 from tessera.core.text.text_decoding import setting
-from tessera.opening import loop_engine_factory
+from tessera.opening import auto_start_for, loop_engine_factory, open_for_command
 from tessera.server.asgi import AsgiApp
 from tessera.server.endpoints.prometheus import GaugeSource
 from tessera.server.service import ServiceParts
+from tessera.storage.port import AsyncEngine
 
 
 def serve(
@@ -115,10 +118,24 @@ def _environment_allows_public_status() -> bool:
     return ConfigParser.BOOLEAN_STATES[word]
 
 
+def _engine_factory(
+    url: str, runtime: Runtime, *, owns_loop: bool
+) -> Callable[[asyncio.AbstractEventLoop], AsyncEngine]:
+    """Return a function that opens the engine. In a repository's store, a decision starts the team."""
+    open_engine = loop_engine_factory(url, runtime, owns_loop=owns_loop)
+    hook = auto_start_for(url, runtime)
+    if hook is None:
+        return open_engine
+    from tessera.team.started.autostart import StartingEngine
+
+    open_store = partial(open_for_command, url, runtime=runtime)
+    return lambda loop: cast(AsyncEngine, StartingEngine(open_engine(loop), hook, open_store))
+
+
 def _service_parts(
     settings: Settings, runtime: Runtime, *, owns_loop: bool, gauge_sources: Iterable[GaugeSource] = ()
 ) -> ServiceParts:
-    open_engine = loop_engine_factory(settings.store, runtime, owns_loop=owns_loop)
+    open_engine = _engine_factory(settings.store, runtime, owns_loop=owns_loop)
     notifier = None
     if settings.alerts:
         from tessera.monitoring.alerts.notifier import Notifier  # imported only if alert rules are configured

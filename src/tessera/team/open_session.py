@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from tessera.agent_programs import PROGRAMS, opencode
+from tessera.changes.lookups import find_change
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.runtime import Runtime
 from tessera.landing.lifecycle import agent_checkpoint
@@ -58,7 +59,7 @@ def open_session(store: Tessera, root: Path | None, name: str, runtime: Runtime)
         if code and not sys.stdin.isatty():  # in a terminal, it means that the session has exited
             raise InvalidRequest(f"cannot attach to {name}: a session can be opened only from a terminal")
         return
-    saved = agent_checkpoint.read(store.handover(name).checkpoint)
+    task_id, saved = _last_conversation(store, name)
     program = None if saved is None else PROGRAMS.get(saved.program)
     if not (saved and program and program.fork_arguments and _SESSION_ID.fullmatch(saved.session)):
         raise NotFound(
@@ -71,7 +72,7 @@ def open_session(store: Tessera, root: Path | None, name: str, runtime: Runtime)
     repository = Repository(root, runtime, say=_say)
     sandboxed = _sandboxed_workspaces(repository, saved)
     with _worktree_of(
-        name, saved.worktree, repository, sandboxed.sandbox_settings if sandboxed else None
+        task_id, saved.worktree, repository, sandboxed.sandbox_settings if sandboxed else None
     ) as worktree:
         argv = [program.name, *program.fork_arguments, saved.session]
         if sandboxed is None:
@@ -81,6 +82,21 @@ def open_session(store: Tessera, root: Path | None, name: str, runtime: Runtime)
             code = _run_sandboxed(argv, sandboxed, worktree, saved)
         if code:
             raise InvalidRequest(f"{program.name} exited with code {code} while resuming the conversation")
+
+
+def _last_conversation(store: Tessera, task_id: str) -> tuple[str, Checkpoint | None]:
+    """Return the newest checkpoint of a task's agents, and the id of the task or retry in which it ran."""
+    found = find_change(store, task_id)
+    if found is None:
+        return task_id, agent_checkpoint.read(store.handover(task_id).checkpoint)
+    checkpoints = [
+        *((each.task_id, each.agent) for each in found.rounds),
+        (found.task.task_id, found.checkpoint),
+    ]
+    for owner, checkpoint in reversed(checkpoints):
+        if saved := agent_checkpoint.read(checkpoint):
+            return owner, saved
+    return task_id, None
 
 
 def _sandboxed_workspaces(repository: Repository, saved: Checkpoint) -> Workspaces | None:

@@ -115,7 +115,6 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
         creates = makes or (creates_file and is_file(url))
         key = key_file and read_key(key_file)
         connect = functools.partial(opened, url, key, makes=creates, retries=retries, of_agents=of_agents)
-        # Restart the repository's agents if the command makes a decision that they wait for.
         click.get_current_context().with_resource(Watch(url))
         # A worker waits for its store, and so also for an upgrade that is blocked.
         store = retrying(lambda: connect(upgrades=True)) if retrying else connect()

@@ -212,14 +212,11 @@ def stdio(
 
         serve_delegation(delegate, url, key)
         return
-    from tessera.cli.common.started_agents import Watch
     from tessera.cli.mcp.stdio import serve
     from tessera.mcp.tool_server import form
     from tessera.team.joined.launch import Launch
 
     tool_form = form(wide=tools == "all", short=flags["short"], joined=bool(queues))
-    if not queues:  # with --queue, `Starter` restarts the team instead, in the agent's own environment
-        click.get_current_context().with_resource(Watch(url, serves_agent=True))
     serve(Launch(url, key, tool_form, list(queues), name), held=flags["held"])
 
 

@@ -85,7 +85,6 @@ class Session(ExitStack):
 
     def store(self) -> Tessera:
         """Return the store as the tools use it: with a valid key that covers only the team's queues."""
-        from tessera.changes.names import LANDING_QUEUE_SUFFIX
         from tessera.repository import config
 
         queues = config.read(self._directory / config.FILE).queues
@@ -94,15 +93,14 @@ class Session(ExitStack):
                 self._restricted.queues_page(limit=1)
                 return self._restricted
         issuer = self._issuer = self._issuer or self.enter_context(self._open())
-        names = [*queues, *(queue + LANDING_QUEUE_SUFFIX for queue in queues)]
-        if not {queue.name for queue in issuer.queues()}.issuperset(names):
+        if not {queue.name for queue in issuer.queues() if queue.coding_agents}.issuperset(queues):
             raise NotFound(
                 "no team is running: the store lacks the queues in swarm.toml, or the API key does not "
-                f"cover them ({', '.join(names)})",
+                f"cover them ({', '.join(queues)})",
                 next=_START,
             )
         try:
-            issued = issuer.issue_key(name=KEY_NAME, queues=names, scopes=["delegate"], days=1)
+            issued = issuer.issue_key(name=KEY_NAME, queues=queues, scopes=["delegate"], days=1)
         except ScopeDenied:  # the user has supplied a restricted key
             self._restricted = issuer
         else:

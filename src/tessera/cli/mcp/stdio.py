@@ -49,6 +49,10 @@ async def _serve(launch: Launch, held: bool) -> None:
 
     async def execute(key: str | None, tool: Tool, arguments: dict[str, Any]) -> Any:
         try:
+            if not stores and not launch.queues:  # a joined session knows its terminal's environment
+                from tessera.team.started import autostart
+
+                autostart.serve_agent(lambda: os.environ)
             if key not in stores:
                 stores[key] = (_Service if is_service(launch.url) else _Local)(launch.url, key)
             return await stores[key].call(tool, arguments)
@@ -114,12 +118,21 @@ class _Service:
     """
 
     def __init__(self, url: str, key: str | None) -> None:
+        from tessera.core.runtime import real_runtime
+        from tessera.opening import auto_start_for
+
         self._client = tessera.AsyncClient(url, key)
+        self._auto_start = auto_start_for(url, real_runtime())
+        self._connect = partial(tessera.Client, url, key)
 
     async def call(self, tool: Tool, arguments: dict[str, Any]) -> Any:
         """Send the tool's operation to the service."""
         _, document = tool.ask(_with_labels(tool, arguments))
-        return await self._client.door.call(tool.row.name, document)
+        response = await self._client.door.call(tool.row.name, document)
+        if self._auto_start and not tool.row.reads:
+            with self._connect() as store:  # it connects only for a decision
+                await asyncio.to_thread(self._auto_start.after_request, store, tool.row.name, document)
+        return response
 
     async def close(self) -> None:
         """Close the connections."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -61,6 +62,22 @@ def recorded(repository: Repository) -> str | None:
     if path.is_relative_to(_GIT):
         return str(git_dir / path.relative_to(_GIT))
     return str(git_layout.home_of(git_dir) / path)
+
+
+def using(url: str) -> Repository | None:
+    """Return the repository that has recorded a store, and that contains it or this process."""
+    with suppress(InvalidRequest, OSError):
+        location = _normalized(url)
+        for directory in [Path.cwd(), *([Path(location).parent] if is_file(url) else [])]:
+            repository = repository_of(directory)
+            own = recorded(repository) if repository else None
+            if own and _normalized(own) == location:
+                return repository
+    return None
+
+
+def _normalized(url: str) -> str:
+    return path_of(url) if is_file(url) else url.rstrip("/")
 
 
 def default_location(repository: Repository) -> str:

@@ -1,7 +1,6 @@
 """Enqueue, follow, steer and cancel the tasks that a user's own agent delegates to a team.
 
-It is for an agent that cannot be woken, and so waits in `status`. A `Chain` is a delegated task with all that
-follows from it: further *rounds* of an agent's work, and the *landings* that merge it.
+It is for an agent that cannot be woken, and so waits in `status`.
 """
 
 from __future__ import annotations
@@ -15,15 +14,18 @@ from typing import Any, Final
 import msgspec
 
 from tessera.api.untrusted import attributed
-from tessera.changes import acceptance, calls, chains, steering, stored
-from tessera.changes.cancelling import Canceller
+from tessera.changes import acceptance, steering, stored
+from tessera.changes.assignments import Assignment, with_assignment
+from tessera.changes.change import Phase
 from tessera.changes.git_history import landed
 from tessera.changes.git_history.reader import Reader
-from tessera.changes.lookups import chain_of, checkpoint_of, facts_of, output_of
-from tessera.changes.state import state_of
+from tessera.changes.lookups import checkpoint_of, facts_of, latest_output, newest_change, output_of
+from tessera.changes.models import StoredChange
+from tessera.changes.state import Facts, state_of
 from tessera.core.error_causes import error_excerpt
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound
 from tessera.core.names import DELEGATED_PREFIX
+from tessera.core.redaction import redact
 from tessera.core.system.identity import user_name
 from tessera.core.text.safe_text import shortened
 from tessera.library import Tessera
@@ -81,7 +83,7 @@ class Delegation:
         brief: dict[str, Any] = {"do": attributed("task", text)}
         if request.report:
             brief = {"do": f"{brief['do']}\n\nDo not change any file.", acceptance.REPORT: True}
-            brief[calls.CALL] = msgspec.to_builtins(calls.Call(is_read_only=True))
+        brief = with_assignment(brief, Assignment(is_read_only=request.report))
         self.store.enqueue(queue=queue, kind="task", brief=brief, task_id=task_id, title=title_of(text))
         return self.progress(task_id)
 
@@ -100,35 +102,29 @@ class Delegation:
 
     def cancel(self, request: Cancel) -> Progress:
         """Cancel a task, unless it is too late."""
-        chain = chain_of(self.store, request.task_id)
-        if not chain.has_ended:
-            canceller = Canceller(self.store, request.reason or "Cancelled by the delegating agent")
-            with suppress(InvalidState):  # it is too late, as the result shows
-                canceller.cancel(chain.last.task_id)
+        task_id = newest_change(self.store, request.task_id).task.task_id
+        with suppress(InvalidState):  # it is too late, as the result shows
+            self.store.cancel(task_id, request.reason or "Cancelled by the delegating agent")
         return self.progress(request.task_id)
 
     def progress(self, task_id: str, offset: int = 0) -> Progress:
-        """Return what has become of a task, with its answer from the character `offset`."""
-        chain = chain_of(self.store, task_id)
-        progress = Progress(task_id, chain.status.value, chain.has_ended)
-        progress.reason = shortened(chain.reason or chain.last.cancel_reason or "", TEXT_CHARS_MAX)
-        if done := [task for task in chain.tasks if task.state == "done"]:
-            output = output_of(self.store, done[-1].task_id)
-            _add_answer(progress, output, offset)
-            if chain.landed_round and not chain.has_new_commit:
-                output = output_of(self.store, chain.landed_round.task.task_id)
-            _add_files(progress, output)
-        if chain.landed:
-            self._add_landing(progress, chain, chain.landed)
-        elif chain.landings:
-            publication = checkpoint_of(self.store, chain.landings[-1].task_id).pull_request
-            progress.pull_request = publication.record.link if publication else None
+        """Return what has become of a task or its last follow-up, with the answer from character `offset`."""
+        found = newest_change(self.store, task_id)
+        facts = facts_of(self.store, found)
+        progress = Progress(task_id, state_of(found.change, facts).status.value, found.has_ended)
+        progress.reason = shortened(reason_of(found.task), TEXT_CHARS_MAX)
+        output = latest_output(found) or output_of(self.store, found.task.task_id)
+        _add_answer(progress, output, offset)
+        _add_files(progress, output)
+        if found.change.landed:
+            self._add_landing(progress, tuple(found.task_ids), found.change.landed)
+        elif publication := checkpoint_of(found).pull_request:
+            progress.pull_request = publication.record.link
         if not progress.finished:
-            self._add_wait(progress, chain)
+            self._add_wait(progress, found, facts)
         return progress
 
-    def _add_landing(self, progress: Progress, chain: chains.Chain[TaskView], outcome: stored.Landed) -> None:
-        task_ids = tuple(task.task_id for task in chain.tasks)
+    def _add_landing(self, progress: Progress, task_ids: tuple[str, ...], outcome: stored.Landed) -> None:
         verdicts = landed.in_own_branches(self.git, {task_ids: outcome})
         verdict = verdicts.get(task_ids, landed.Verdict(outcome.landed))
         progress.status = verdict.status.value
@@ -138,24 +134,24 @@ class Delegation:
         if outcome.dependency_files and verdict.commit:
             progress.user_action = f"The change affects dependencies. {stored.NOT_INSTALLED}"
 
-    def _add_wait(self, progress: Progress, chain: chains.Chain[TaskView]) -> None:
-        last = chain.last
-        facts = facts_of(self.store, chain)
-        if last.state == "leased":
-            progress.status = "landing" if chain.landing else "working"
-        if chain.landing and last.last_error:
-            error = shortened(error_excerpt(last.last_error), TEXT_CHARS_MAX)
+    def _add_wait(self, progress: Progress, found: StoredChange, facts: Facts) -> None:
+        task = found.task
+        is_landing = found.change.phase is Phase.LANDING
+        if task.state == "leased":
+            progress.status = "landing" if is_landing else "working"
+        if is_landing and task.last_error:
+            error = shortened(error_excerpt(task.last_error), TEXT_CHARS_MAX)
             progress.reason = f"An earlier attempt to land it failed: {error}"
-        if question := state_of(chain, facts).question:
+        if question := state_of(found.change, facts).question:
             progress.waits_for = "the user's answer"
             progress.user_action = ask_user(question.question_id)
             progress.question = shortened(question.question, TEXT_CHARS_MAX)
-        elif last.wait_reason:
-            progress.waits_for = f"its {last.wait_reason}"
-        elif chain.landing:
+        elif task.wait_reason:
+            progress.waits_for = f"its {task.wait_reason}"
+        elif is_landing:
             progress.waits_for = facts.checkpoint.pull_request_waits_for or "the merge queue"
         else:
-            progress.waits_for = "its agent" if last.state == "leased" else "a free agent"
+            progress.waits_for = "its agent" if task.state == "leased" else "a free agent"
         if not self.is_running:
             progress.user_action = f"{_NO_TEAM} {progress.user_action}".strip()
 
@@ -174,6 +170,12 @@ def _add_files(progress: Progress, output: dict[str, Any]) -> None:
     while len(msgspec.json.encode(files)) > FILES_CHARS_MAX:
         files = files[: len(files) * 3 // 4]
     progress.files = files
+
+
+def reason_of(task: TaskView) -> str:
+    """Return why a task has failed or was cancelled, or ""."""
+    reasons = {"dead": task.last_error, "cancelled": task.cancel_reason}
+    return redact(reasons.get(task.state) or "")
 
 
 def ask_user(question_id: str) -> str:

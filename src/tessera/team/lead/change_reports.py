@@ -1,25 +1,24 @@
 """Describe what has become of a lead's change: its commits and pull request, or else where its work is.
 
-The *lead* is the agent that delegated the change. The change's `Chain` has its *rounds* (a task for each pass
-of an agent) and its *landings* (the tasks that merge them). `Landed` is a landing's result, and a `Verdict`
-says whether that commit is still in the user's branch.
+The *lead* is the agent that delegated the change. A *round* is one pass of an agent over the work. `Landed`
+is the merge worker's result, and a `Verdict` says whether that commit is still in the user's branch.
 """
 
 from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from tessera.api.untrusted import quote
-from tessera.changes.calls import call_in
-from tessera.changes.chains import Chain, LandedRound
+from tessera.changes.assignments import Merge, assignment_in
 from tessera.changes.git_history import reflog
 from tessera.changes.git_history.landed import Verdict
 from tessera.changes.git_history.reader import HEADS, Reader, Unreadable
-from tessera.changes.lookups import chain_of, checkpoint_of, output_of
+from tessera.changes.lookups import find_change, latest_output
+from tessera.changes.models import StoredChange
 from tessera.changes.reviews.diffs import Diff
 from tessera.changes.reviews.display import revealed
 from tessera.changes.reviews.verdicts import COMMIT_CHARS_SHOWN
@@ -29,7 +28,6 @@ from tessera.core.documents import lenient
 from tessera.core.redaction import redact
 from tessera.core.text.safe_text import shortened
 from tessera.library import Tessera
-from tessera.models import TaskView
 from tessera.team.lead.blocking_delegation import TEXT_CHARS_MAX
 
 FILES_SHOWN_MAX: Final = 20
@@ -39,30 +37,43 @@ DESCRIPTION_CHARS_MAX: Final = 2_500
 _LOG_FORMAT: Final = "--format=%s%x00%b%x00%(trailers)"
 
 
-def summaries(store: Tessera, chain: Chain[TaskView]) -> str:
-    """Return the agents' final messages on the newest commit's work. A repair describes only itself."""
-    answers = (str(output_of(store, task_id).get("answer") or "") for task_id in _rounds(store, chain))
+def earlier_changes(store: Tessera, found: StoredChange) -> list[StoredChange]:
+    """Return the changes that a change follows up, oldest first."""
+    earlier = []
+    while found.change.follows and (before := find_change(store, found.change.follows)):
+        earlier.append(before)
+        found = before
+    return earlier[::-1]
+
+
+def summaries(found: StoredChange) -> str:
+    """Return the final messages of all rounds, because a repair describes only itself."""
+    answers = (str(output.get("answer") or "") for output in _outputs(found))
     return "\n\n".join(dict.fromkeys(filter(None, answers)))
 
 
-def _rounds(store: Tessera, chain: Chain[TaskView]) -> list[str]:
-    """Return the ids of the rounds that have worked on the newest commit."""
-    earlier = [landed.task.task_id for landed in chain.landed_rounds if landed.landing != chain.landing]
-    task_ids = [task.task_id for task in chain.tasks]
-    return task_ids[task_ids.index(earlier[-1]) + 1 :] if earlier and earlier[-1] in task_ids else task_ids
+def _outputs(found: StoredChange) -> list[dict[str, Any]]:
+    return [each.output for each in found.rounds if isinstance(each.output, dict)]
 
 
-def of_landing(store: Tessera, newest: LandedRound[TaskView], verdict: Verdict) -> Iterator[str]:
-    """Yield the lines that describe the newest commit, its files, its check and its review."""
-    landed = newest.outcome
-    output = output_of(store, newest.task.task_id)
+def _landing_of(found: StoredChange) -> Checkpoint:
+    """Return the merge worker's last checkpoint of a delivered change."""
+    saved = lenient.convert(found.rounds[-1].landing, Checkpoint) if found.rounds else None
+    return saved or Checkpoint()
+
+
+def of_landing(found: StoredChange, landed: Landed, verdict: Verdict) -> Iterator[str]:
+    """Yield the lines that describe a change's commit, its files, its check and its review."""
+    output = latest_output(found)
     files = output.get("files", [])
     count = output.get("file_count", len(files))
-    saved = checkpoint_of(store, newest.landing.task_id)
+    saved = _landing_of(found)
     if saved.advance and saved.advance.commit == landed.landed and saved.advance.file_count is not None:
         files = saved.advance.files
         count = saved.advance.file_count
     yield whereabouts(landed, verdict)
+    if landed.pull_request:
+        yield f"Its pull request is {landed.pull_request}"
     yield f"Changed files ({count:,}): {json_text(files[:FILES_SHOWN_MAX])}"
     if landed.dependency_files and verdict.commit:
         yield f"It changes dependencies, in {json_text(landed.dependency_files)}. {NOT_INSTALLED}"
@@ -95,8 +106,8 @@ def _of_check(advance: Advance | None) -> Iterator[str]:
 
 def uncovered(store: Tessera, task_id: str) -> str:
     """Return a note on what CI runs, but the check of a landed change has not, or ""."""
-    newest = chain_of(store, task_id).landed_round
-    advance = checkpoint_of(store, newest.landing.task_id).advance if newest else None
+    found = find_change(store, task_id)
+    advance = _landing_of(found).advance if found and found.change.landed else None
     commands = "\n".join(advance.tested.uncovered) if advance and advance.check else ""
     return (
         commands and f"CI also has these, which the check does not cover. Tell the user:\n{quote(commands)}"
@@ -106,6 +117,8 @@ def uncovered(store: Tessera, task_id: str) -> str:
 def whereabouts(landed: Landed, verdict: Verdict) -> str:
     """Return a sentence on where a landed commit is now."""
     branch = verdict.moved_to or landed.into
+    if landed.is_uncommitted and not verdict.commit:
+        return f"It is no longer in the user's files. It {verdict.detail}."
     if landed.is_uncommitted:
         return f"It was applied to the user's files, uncommitted. To undo it: {landed.undo}"
     if verdict.commit:
@@ -115,10 +128,10 @@ def whereabouts(landed: Landed, verdict: Verdict) -> str:
     return f"It is no longer in {branch}. It {verdict.detail}."
 
 
-def of_earlier_commits(chain: Chain[TaskView], verdicts: dict[Landed, Verdict]) -> Iterator[str]:
-    """Yield lines on the commits of earlier rounds, if there are any."""
-    earlier = [verdict for landed, verdict in verdicts.items() if landed != chain.landed]
-    if undo := [each.undo for each in verdicts if each.undo and each != chain.landed]:
+def of_earlier_commits(verdicts: Sequence[tuple[Landed, Verdict]]) -> Iterator[str]:
+    """Yield lines on the commits of the changes that a task follows up, given the oldest first."""
+    earlier = [verdict for _, verdict in verdicts]
+    if undo := [landed.undo for landed, verdict in verdicts if landed.undo and verdict.commit]:
         yield "Earlier rounds were applied too. To undo them, newest first:"
         yield from reversed(undo)
     elif commits := ", ".join(each.commit[:COMMIT_CHARS_SHOWN] for each in earlier if each.commit):
@@ -126,10 +139,10 @@ def of_earlier_commits(chain: Chain[TaskView], verdicts: dict[Landed, Verdict]) 
     yield from (f"An earlier commit of this task {each.detail}." for each in earlier if not each.commit)
 
 
-def of_models(store: Tessera, chain: Chain[TaskView]) -> Iterator[str]:
+def of_models(found: StoredChange) -> Iterator[str]:
     """Yield a line on the models that ran a task, if its lead has chosen one. A fallback may have another."""
-    if chosen := call_in(chain.tasks[0].brief).model:
-        saved = (lenient.convert(store.handover(task.task_id).checkpoint, Checkpoint) for task in chain.tasks)
+    if chosen := assignment_in(found.task.brief, found.task.kind).model:
+        saved = (lenient.convert(each, Checkpoint) for each in _agent_checkpoints(found))
         names = (
             f"{checkpoint.model or 'its default'} ({checkpoint.program})"
             for checkpoint in saved
@@ -139,36 +152,36 @@ def of_models(store: Tessera, chain: Chain[TaskView]) -> Iterator[str]:
             yield f"The model that ran: {ran}. You chose {chosen}."
 
 
-def warnings(store: Tessera, chain: Chain[TaskView]) -> Iterator[str]:
-    """Yield what went wrong while the newest commit's work was committed, such as discarded files."""
-    texts = (
-        text for task_id in _rounds(store, chain) for text in output_of(store, task_id).get(WARNINGS, ())
-    )
+def _agent_checkpoints(found: StoredChange) -> list[Any]:
+    """Return the checkpoints that may be an agent's, oldest first."""
+    return [*(each.agent for each in found.rounds), found.checkpoint]
+
+
+def warnings(found: StoredChange) -> Iterator[str]:
+    """Yield what went wrong while the work was committed, such as discarded files."""
+    texts = (text for output in _outputs(found) for text in output.get(WARNINGS, ()))
     if text := "\n".join(dict.fromkeys(texts)):
         yield f"Warnings. Tell the user if they matter:\n{quote(shortened(text, WARNINGS_CHARS_MAX))}"
 
 
-def of_unlanded(
-    store: Tessera, chain: Chain[TaskView], target: str | None, has_branch: Callable[[str], bool]
-) -> str:
+def of_unlanded(found: StoredChange, target: str | None, has_branch: Callable[[str], bool]) -> str:
     """Return where the work of a failed, rejected or cancelled change is."""
-    for task in reversed(chain.tasks):
-        saved = store.handover(task.task_id).checkpoint
-        attempt_branch = saved.get("worktree", {}).get("branch") if isinstance(saved, dict) else None
-        branch = output_of(store, task.task_id).get("branch") or attempt_branch
+    worktrees = (lenient.convert(each, dict, key="worktree") for each in reversed(_agent_checkpoints(found)))
+    branches = [worktree.get("branch") for worktree in worktrees if worktree]
+    work = found.change.work
+    for branch in [work and work.branch, *branches]:
         if branch and has_branch(branch):
             command = shlex.join(["git", "diff", f"{target}...{branch}"])
-            offer = how_to_try(chain.tasks[0].task_id)
+            offer = how_to_try(found.change.change_id)
             return f"This work has not landed. It is on the branch {branch}: {command}\n{offer}"
     return "This work has not landed, and no branch has it."
 
 
-def of_leftovers(chain: Chain[TaskView]) -> str:
+def of_leftovers(merge: Merge | None) -> str:
     """Return which branches a change that has just been cancelled leaves. Its agent may still be stopping."""
-    change = call_in(chain.tasks[-1].brief).change
-    if change is None:
+    if merge is None:
         return ""
-    own = f" The branch {change.target} stays too, without this work." if change.base else ""
+    own = f" The branch {merge.target} stays too, without this work." if merge.base else ""
     return f"Any work stays on a branch, which status with its task_id names.{own} The user may delete them."
 
 

@@ -2,9 +2,9 @@
 
 A task's *origin* is what waits for it: the task that its sender holds, or else the sender's conversation.
 
-A task with `worktree` is for a *started* agent, which Tessera runs for it. Its options are a `Call`, with
-either a `change` to merge or a `snapshot` of the sender's checkout to study. A `Place` says which branch a
-change starts from and goes to.
+A task with `worktree` is for a *started* agent, which Tessera runs for it. Its `Assignment` has either the
+`merge` of a change or a `snapshot` of the sender's checkout to study. A `Place` says which branch a change
+starts from and goes to.
 """
 
 from __future__ import annotations
@@ -12,16 +12,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-import msgspec
 from msgspec.structs import replace
 
 from tessera.api.untrusted import attributed, quote
 from tessera.changes import acceptance
-from tessera.changes.calls import CALL, Call, Change, call_in
+from tessera.changes.assignments import Assignment, Delivery, Merge, with_assignment
+from tessera.changes.change import Phase
 from tessera.changes.git_history.branches import Branches
-from tessera.changes.lookups import chain_of
-from tessera.changes.names import TEAM_QUEUES
-from tessera.changes.rounds import Round
+from tessera.changes.lookups import find_change
+from tessera.changes.models import StoredChange
 from tessera.core import text_tasks
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound
 from tessera.core.names import TEAM_QUEUE
@@ -90,6 +89,21 @@ def task_fields(store: Tessera, text: str, sender: str, origin: str, parent: Lea
     return basics | scope | text_tasks.fields(quoted_text, labels)
 
 
+def dependency_fields(store: Tessera, earlier: list[str], *, are_needed: bool) -> dict[str, list[str]]:
+    """Return the dependencies of a new task. An attempt stands for all of them, of which one must land."""
+    single = []
+    attempts: set[str] = set()
+    for task_id in earlier:
+        found = find_change(store, task_id)
+        if found and found.change.assignment.merge.attempts:
+            attempts.update(found.change.assignment.merge.attempts)
+        else:
+            single.append(task_id)
+    if are_needed and single:
+        return {"needs": single, "after": sorted(attempts)}
+    return {"depends_on": [*single, *sorted(attempts)]}
+
+
 def require_room(store: Tessera, origin: str, *, is_task: bool) -> None:
     """Raise `Forbidden` if a task or a conversation has delegated as many tasks as it may."""
     count = len(delegated_from(store, origin))
@@ -103,12 +117,21 @@ def require_room(store: Tessera, origin: str, *, is_task: bool) -> None:
 
 
 def is_started(task: SentTask | TaskView) -> bool:
-    """Return True for a started agent's task or its landing. A user's own queue may have the same name."""
-    return task.queue in TEAM_QUEUES and is_reserved(recipient_of(task.labels) or "")
+    """Return True for a started agent's task. A user's own queue may have the same name."""
+    return task.queue == TEAM_QUEUE and is_reserved(recipient_of(task.labels) or "")
 
 
-def call_for(session: JoinedSession, request: Delegate, model: str) -> Call | None:
-    """Return the options of a new task on the lead's checkout, or None if it starts no agent."""
+def merge_of(found: StoredChange | None) -> Merge | None:
+    """Return how a task's work lands. Return None for a reading task, and while a joined agent may do it."""
+    if found is None or found.change.assignment.delivery is Delivery.ANSWER:
+        return None
+    change = found.change
+    has_reached_lander = change.phase is Phase.LANDING or change.returned is not None
+    return change.assignment.merge if change.assignment.merge.target or has_reached_lander else None
+
+
+def assignment_for(session: JoinedSession, request: Delegate, model: str) -> Assignment | None:
+    """Return the assignment of a new task on the lead's checkout, or None if it starts no agent."""
     if request.worktree != "change" and (request.review or request.ask_user or request.branch):
         raise InvalidRequest(
             "review, ask_user and branch apply only to a change",
@@ -120,72 +143,70 @@ def call_for(session: JoinedSession, request: Delegate, model: str) -> Call | No
         return None
     lander = session.starter.lander(request.review)
     place = _place_of_request(session, request) if request.worktree == "change" else None
-    call = session.starter.prepare(request.worktree, request.text, place)
-    change = call.change
-    if change:
-        change = replace(
-            change,
+    assignment = session.starter.prepare(request.worktree, request.text, place)
+    if place is not None:
+        merge = replace(
+            assignment.merge,
             lander=lander,
             needs_approval=request.ask_user or bool(request.attempts) or session.is_read_only(),
             has_default_review=not request.review,
         )
-    return replace(
-        call, change=change, model=model, runs_after_failures=bool(request.after and not request.needs)
-    )
+        assignment = replace(assignment, merge=merge)
+    return replace(assignment, model=model, runs_after_failures=bool(request.after and not request.needs))
 
 
-def started_fields(brief: dict[str, Any], call: Call) -> dict[str, Any]:
-    """Return the fields that turn a delegated task into one with the options `call`."""
-    report = {} if call.change else {acceptance.REPORT: True}
-    return {"queue": TEAM_QUEUE, "brief": {**brief, **report, CALL: msgspec.to_builtins(call)}}
+def started_fields(brief: dict[str, Any], assignment: Assignment) -> dict[str, Any]:
+    """Return the fields that turn a delegated task into one with `assignment`."""
+    report = {acceptance.REPORT: True} if assignment.is_read_only else {}
+    return {"queue": TEAM_QUEUE, "brief": with_assignment(brief | report, assignment)}
 
 
-def identity_of(call: Call) -> list[Any]:
+def identity_of(assignment: Assignment) -> list[Any]:
     """Return what makes the same words another task, such as other files or another branch."""
-    change = call.change and (call.change.target, call.change.lander, call.change.needs_approval)
-    others = (call.model, call.change and call.change.is_uncommitted)
-    return [call.after, change, call.runs_after_failures, *filter(None, others)]
+    merge = assignment.merge
+    place = None if assignment.is_read_only else (merge.target, merge.lander, merge.needs_approval)
+    others = (assignment.model, merge.is_uncommitted)
+    return [assignment.after, place, assignment.runs_after_failures, *filter(None, others)]
 
 
-def require_order(session: JoinedSession, earlier: Iterable[str], call: Call | None) -> None:
+def require_order(session: JoinedSession, earlier: Iterable[str], assignment: Assignment | None) -> None:
     """Raise `InvalidRequest` if a new task would lack the files of an unfinished one that comes first.
 
-    Only a change can wait for a change. A snapshot is taken now, and other tasks do not wait for landings.
+    Only a change can wait for a change. A snapshot is taken now, and a running agent keeps its own files.
     """
+    store = session.store()
     for task_id in earlier:
-        try:
-            chain = chain_of(session.store(), task_id)
-        except NotFound:
-            if call is None:  # the store decides, and may accept a task that this key cannot read
-                continue
-            raise _unknown_task() from None
-        earlier_call = call_in(chain.tasks[-1].brief)
-        if chain.has_ended or earlier_call.snapshot:
+        found = find_change(store, task_id)
+        if found is None and assignment is None:  # the store may accept a task that this key cannot read
             continue
-        target = Branches(session.member.directory).target_of(earlier_call.change)
-        if (earlier_call.change and not _follows(call, earlier_call.change, target)) or (
-            call and call.snapshot
-        ):
-            advice = " To choose who reviews a change, set its review." if earlier_call.change else ""
+        task = found.task if found else _earlier_task(store, task_id)
+        if task.state in ENDED_STATES or (found and found.change.assignment.is_read_only):
+            continue
+        if first := merge_of(found):
+            is_lacking = not _follows(assignment, first, Branches(session.member.directory).target_of(first))
+        else:
+            is_lacking = assignment is not None and assignment.is_read_only
+        if is_lacking:
+            advice = " To choose who reviews a change, set its review." if first else ""
             raise InvalidRequest(
                 f"the agent would get your files as they are now, without the changes of {task_id}",
                 next=f"Delegate this task once that one has ended.{advice}",
             )
 
 
-def remarks_on_files(call: Call) -> list[str]:
+def remarks_on_files(assignment: Assignment) -> list[str]:
     """Return what the lead should know about the files that an agent gets."""
-    if call.change:
-        return _remarks_on_change(call.change)
-    assert call.snapshot is not None
-    changes = "with your uncommitted changes" if call.snapshot.changed else "which has no uncommitted changes"
+    snapshot = assignment.snapshot
+    if snapshot is None:
+        return _remarks_on_change(assignment.merge)
+    changes = "with your uncommitted changes" if snapshot.changed else "which has no uncommitted changes"
     lines = [f"The agent gets a copy of your checkout, {changes}."]
-    if omitted := "\n".join(call.snapshot.omitted):
+    if omitted := "\n".join(snapshot.omitted):
         lines.append(f"It does not get the uncommitted content of:\n{quote(omitted)}")
     return lines
 
 
-def _remarks_on_change(change: Change) -> list[str]:
+def _remarks_on_change(change: Merge) -> list[str]:
     approved = ", once the user has approved its diff" if change.needs_approval else ""
     if change.is_uncommitted:
         lines = [
@@ -211,19 +232,23 @@ def _remarks_on_change(change: Change) -> list[str]:
     return lines
 
 
-def _follows(call: Call | None, first: Change, target: str | None) -> bool:
+def _follows(assignment: Assignment | None, first: Merge, target: str | None) -> bool:
     """Return True if a new task starts from the change `first`, which lands in the branch `target`."""
-    change = call.change if call else None
-    if change is None or (first.is_uncommitted and not change.is_uncommitted):
+    if assignment is None or assignment.is_read_only:
         return False
-    return target in (change.target, change.base)
+    merge = assignment.merge
+    return target in (merge.target, merge.base) and (merge.is_uncommitted or not first.is_uncommitted)
 
 
-def _unknown_task() -> InvalidRequest:
-    """Return the error for an id in `needs` or `after` that the store lacks."""
-    return InvalidRequest(
-        "an earlier task does not exist, or retention has removed it", next="Use ids that delegate returned."
-    )
+def _earlier_task(store: Tessera, task_id: str) -> TaskView:
+    """Return a task in `needs` or `after`. Raise `InvalidRequest` if the store lacks it."""
+    try:
+        return store.task(task_id, follow=True)
+    except (Forbidden, NotFound):
+        raise InvalidRequest(
+            "an earlier task does not exist, or retention has removed it",
+            next="Use ids that delegate returned.",
+        ) from None
 
 
 def _place_of_request(session: JoinedSession, request: Delegate) -> Place:
@@ -259,39 +284,31 @@ def _place_of_request(session: JoinedSession, request: Delegate) -> Place:
     return replace(place, base=earlier_branches[0] if earlier_branches else "")
 
 
-def place_of_follow_up(branches: Branches, current: Round, branch: str | None) -> Place | None:
+def place_of_follow_up(branches: Branches, found: StoredChange, branch: str | None) -> Place | None:
     """Return the place of a change's next round: `branch`, its own, or a new one if that is deleted.
 
     Return None for a reading task. Raise `InvalidRequest` if the task cannot move.
     """
-    change = call_in(current.task.brief).change
-    if branch and branch != branches.target_of(change):
-        if (
-            not change
-            or change.is_uncommitted
-            or change.attempts
-            or current.output(current.last).get("landed")
-        ):
+    merge = merge_of(found)
+    if branch and branch != (merge and branches.target_of(merge)):
+        if not merge or merge.is_uncommitted or merge.attempts or found.change.landed:
             raise InvalidRequest(
                 "branch: only an unlanded change can move, and not an attempt or one for uncommitted files",
                 next="Delegate a new change with that branch.",
             )
         return Place(branch, uncommitted=False)
-    return _same_place(branches, change) if change else None
+    return _same_place(branches, merge) if merge else None
 
 
-def _same_place(branches: Branches, change: Change) -> Place:
+def _same_place(branches: Branches, change: Merge) -> Place:
     if branches.is_gone(change):
         return Place(uncommitted=change.is_uncommitted, needs_branch=bool(change.base))
     return Place(branches.target_of(change) or "", uncommitted=change.is_uncommitted, is_follow_up=True)
 
 
-def _earlier_changes(session: JoinedSession, request: Delegate) -> Iterator[Change]:
+def _earlier_changes(session: JoinedSession, request: Delegate) -> Iterator[Merge]:
     """Yield the changes that come first. An unknown id is refused here, before a branch is created."""
     for task_id in request.earlier():
-        try:
-            chain = chain_of(session.store(), task_id)
-        except NotFound:
-            raise _unknown_task() from None
-        if change := call_in(chain.tasks[-1].brief).change:
-            yield change
+        _earlier_task(session.store(), task_id)
+        if merge := merge_of(find_change(session.store(), task_id)):
+            yield merge

@@ -13,7 +13,6 @@ from functools import cached_property
 from itertools import islice
 from typing import Final
 
-from tessera.changes.sent_rounds import Rounds
 from tessera.core.errors import Forbidden, InvalidState
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_items
@@ -25,7 +24,6 @@ from tessera.team.lead.new_tasks import is_started
 from tessera.team.lead.reports import Reports
 
 SEARCHED_MAX: Final = 20_000  # tasks on all senders' lists
-FOLLOWED_MAX: Final = 50  # of which the newest round is read
 SHOWN_MAX: Final = 10
 _HOW_TO_TAKE_OVER: Final = (
     "If the user wants you to continue the work of a lead that has exited, call status with one of its"
@@ -41,9 +39,7 @@ class OtherLeads:
 
     def overview(self) -> str:
         """Return a line for each of the most relevant tasks, or "" if there are none."""
-        newest_first = self._tasks[::-1]
-        likely = sorted(newest_first, key=_has_ended)[:FOLLOWED_MAX]
-        shown = sorted(Rounds(self._session.store).follow(likely), key=_has_ended)[:SHOWN_MAX]
+        shown = sorted(reversed(self._tasks), key=_has_ended)[:SHOWN_MAX]
         if not shown:
             return ""
         reports = Reports(self._session)
@@ -59,8 +55,7 @@ class OtherLeads:
 
     def listed(self, task_id: str) -> SentTask | None:
         """Return a task as it is now, if another lead waits for it."""
-        matches = [task for task in self._tasks if task.task_id == task_id]
-        return next(iter(Rounds(self._session.store).follow(matches)), None)
+        return next((task for task in self._tasks if task.task_id == task_id), None)
 
     def running_lead(self, task_id: str) -> str | None:
         """Return the other lead that waits for a task, if it is running."""

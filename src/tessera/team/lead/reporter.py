@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Final, NamedTuple
 
+from tessera.changes.change import Ending
 from tessera.core.errors import NotFound
 from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
@@ -24,8 +25,7 @@ from tessera.models import Lease, SentTask, TaskView
 from tessera.team.joined.conversation import Holder
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.notices import BETWEEN_TURNS, Notice
-from tessera.team.lead import change_reports, stalls
-from tessera.team.lead.attempts import Contests
+from tessera.team.lead import attempts, change_reports, stalls
 from tessera.team.lead.blocking_tools import WAIT_SECONDS_MAX
 from tessera.team.lead.delegation_tools import Status
 from tessera.team.lead.other_leads import OtherLeads
@@ -56,8 +56,7 @@ class Reporter:
         self._session = session
         self._list = sent
         self._runtime = runtime
-        self._stalls = Stalls(session)
-        self._contests = Contests(session.store)
+        self._stalls = Stalls(session, sent)
         self._wakes = ResultWakes(session)
         self._woken: dict[str, SentTask] = {}  # ended tasks that a wake has shown, and `status` has not
         self._seen: set[str] = set()  # the questions, stalls and notes that the agent has been shown
@@ -77,9 +76,6 @@ class Reporter:
             return
         self._wakes.discard()
         if notice:
-            self._list.rounds.forget()
-            self.refresh()
-        if notice and notice == self._short_notice(held):
             self._wakes.prepare(
                 notice, *self._compose(self._list.tasks, held, REPORTS_BYTES_MAX, is_wake=True)
             )
@@ -92,12 +88,10 @@ class Reporter:
         for shown in self._wakes.confirmed(self._list.tasks):
             self._mark_shown(shown)
             self._woken |= {task.task_id: task for task in shown.tasks if task.state in ENDED_STATES}
-        self._contests.refresh(self._list.tasks.values())
         self._stalls.refresh(self._list.tasks.values(), self._seen, self._runtime.now_us())
 
     def forget(self) -> None:
         """Drop what is cached between polls, so that a tool's result is current."""
-        self._list.rounds.forget()
         self._stalls.forget()
 
     def move_on(self) -> None:
@@ -230,20 +224,22 @@ class Reporter:
         summary = "; ".join(dict.fromkeys(reasons.values()))
         text = f"About the Tessera tasks that you delegated: {summary}. Call the status tool, then continue."
         tasks = self._list.tasks
-        # A task's time is part of the key, so that the result of a later round is a new notice.
+        # A task's time is part of the key, so that a result that is put back on the list is a new notice.
         key = " ".join(f"{name} {tasks[name].since}" if name in tasks else name for name in reasons)
         return Notice(key, text, BETWEEN_TURNS, REMINDERS_MAX)
 
     def _reasons(self, held: Held) -> dict[str, str]:
         """Return why the agent is needed, by subject, without what it has seen or need not hear."""
+        tasks = list(self._list.tasks.values())
         reasons = stalls.wake_reasons(
-            list(self._list.tasks.values()),
+            tasks,
             held,
             self._stalls.task_ids,
             self._list.changes,
             self._runtime.now_us(),
+            {task.task_id for task in tasks if self._list.facts(task).ending is Ending.REJECTED},
         )
-        quiet = self._seen | self._contests.without_news(self._list.tasks.values())
+        quiet = self._seen | attempts.without_news(self._list)
         return {subject: reason for subject, reason in reasons.items() if subject not in quiet}
 
 

@@ -1,8 +1,7 @@
 """Describe delegated tasks to their sender. What other agents wrote is quoted, and attributed.
 
-A task's `Chain` has its *rounds* (a task for each pass of an agent) and its *landings* (the tasks that merge
-the work). `is_started` is true if Tessera starts an agent for the task. A task's *handover* has its notes,
-progress and checkpoint.
+`is_started` is true if Tessera starts an agent for the task. A task's *handover* has its notes, progress and
+checkpoint.
 """
 
 from __future__ import annotations
@@ -10,19 +9,16 @@ from __future__ import annotations
 from typing import Final
 
 from tessera.api.untrusted import quote
-from tessera.changes.calls import call_in
-from tessera.changes.chains import Chain, Status
+from tessera.changes.change import REASONS, Ending, Phase
 from tessera.changes.git_history.branches import Branches
-from tessera.changes.lookups import chain_of
-from tessera.changes.names import LANDING_QUEUE_SUFFIX, REASONS, RETURNED
+from tessera.changes.lookups import checkpoint_of, find_change
+from tessera.changes.models import StoredChange
 from tessera.changes.problems import takes_answer
 from tessera.changes.reviews.verdicts import review_in
-from tessera.changes.sent_rounds import is_rejected, reason_of, sent_state
 from tessera.changes.usage import used_by
 from tessera.core.canonical_json import json_text
 from tessera.core.documents import lenient
 from tessera.core.error_causes import error_excerpt
-from tessera.core.errors import NotFound
 from tessera.core.purposes import MISSING_WORK, is_for_person
 from tessera.core.redaction import redact
 from tessera.core.states import ENDED_STATES, state_word
@@ -32,8 +28,8 @@ from tessera.models import Handover, SentTask, TaskView
 from tessera.monitoring.attention import age
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.lead import attempts, change_reports
-from tessera.team.lead.blocking_delegation import ANSWER_CHARS_MAX, TEXT_CHARS_MAX, Delegation, ask_user
-from tessera.team.lead.new_tasks import is_started
+from tessera.team.lead.blocking_delegation import ANSWER_CHARS_MAX, TEXT_CHARS_MAX, ask_user, reason_of
+from tessera.team.lead.new_tasks import is_started, merge_of
 from tessera.team.started.records import REPAIR, START_ANYWAY, relay
 
 QUESTION_CHARS_MAX: Final = 6_000
@@ -64,20 +60,25 @@ class Reports:
     ) -> str:
         """Describe a task that is on its sender's list. Set `is_listed` if others are shown with it."""
         heading = f"{task.task_id} | {task.title}"
+        found = find_change(self._store, task.task_id)
         if task.state in ENDED_STATES:
-            return f"{heading} | {self._ending(task.task_id, task.state, task.reason, first)}"
+            return f"{heading} | {self._ending(self._store.task(task.task_id), found, first)}"
+        is_landing = found is not None and found.change.phase is Phase.LANDING
         if task.question_id:
-            has_change = is_started(task) and task.queue.endswith(LANDING_QUEUE_SUFFIX)
-            offer = f"\n{change_reports.how_to_try(task.task_id)}" if has_change else ""
-            return f"{heading} | {self._question(task, task.question_id, first, is_listed)}{offer}"
-        if task.queue.endswith(LANDING_QUEUE_SUFFIX):
-            return f"{heading} | {self._landing(task)}"
-        return f"{heading} | {self._progress(task, is_stalled)}"
+            question = self._question(task, task.question_id, first, is_listed)
+            offer = f"\n{change_reports.how_to_try(task.task_id)}" if is_landing else ""
+            return f"{heading} | {question}{offer}"
+        if found and is_landing:
+            return f"{heading} | {self._landing(found)}"
+        return f"{heading} | {self._progress(task, found, is_stalled)}"
 
     def in_one_line(self, task: SentTask) -> str:
         """Describe a task without its result, and without advice for its sender."""
         if task.state in ENDED_STATES:
-            ending = "was rejected" if is_rejected(task) else _ENDINGS[task.state]
+            found = find_change(self._store, task.task_id)
+            ending = (
+                "was rejected" if found and found.change.ending is Ending.REJECTED else _ENDINGS[task.state]
+            )
             state = f"{ending} {age(task.since, self._now_us)} ago, and is unread"
         elif task.question_id:
             state = "waits for an answer"
@@ -87,24 +88,22 @@ class Reports:
 
     def of_task(self, task: TaskView, first: int) -> str:
         """Describe any other task, such as one whose result has been read before."""
-        chain = chain_of(self._store, task.task_id)
-        state = sent_state(chain)
-        if state not in ENDED_STATES:
+        if task.state not in ENDED_STATES:
             title = self._store.handover(task.task_id).title
-            return f"{task.task_id} | {title} | {state_word(state)}{_WATCH.format(task.task_id)}"
-        return f"{task.task_id} | {self._ending(task.task_id, state, reason_of(chain), first)}"
+            return f"{task.task_id} | {title} | {state_word(task.state)}{_WATCH.format(task.task_id)}"
+        return f"{task.task_id} | {self._ending(task, find_change(self._store, task.task_id), first)}"
 
     def unlanded_result(self, task_id: str) -> str:
         """Return the result of a task's agent, whose work has not landed."""
-        return self._result(task_id, chain_of(self._store, task_id), 0)
+        found = self._store.code_change(task_id)
+        return f"done by {_author(found)}:\n{_page(task_id, change_reports.summaries(found), 0)}"
 
-    def _progress(self, task: SentTask, is_stalled: bool) -> str:
-        last = chain_of(self._store, task.task_id).last
-        if is_started(task) and any(map(self._is_unfinished, last.depends_on)):
+    def _progress(self, task: SentTask, found: StoredChange | None, is_stalled: bool) -> str:
+        if is_started(task) and task.wait_reason == "dependencies":
             return "waits for the tasks that come first"
-        handover = self._store.handover(last.task_id)
+        handover = self._store.handover(task.task_id)
         if task.state == "leased":
-            return self._at_work(task, last, handover, "has it" if is_stalled else "is working on it")
+            return self._at_work(task, found, handover, "has it" if is_stalled else "is working on it")
         if task.wait_reason:
             return f"waits for its {task.wait_reason}"
         recipient = "its agent to start" if is_started(task) else recipient_of(task.labels)
@@ -112,18 +111,19 @@ class Reports:
         if task.reason:
             lines += ["An attempt failed:", _excerpt(task.reason)]
         if notes := [note for note in handover.notes if note.task_id]:
-            author = agent_name(notes[-1].worker, last.task_id, last.queue) or "somebody"
+            author = agent_name(notes[-1].worker, task.task_id, task.queue) or "somebody"
             lines += [f"Last note, from {author}:", _excerpt(notes[-1].text)]
         return "\n".join(lines)
 
-    def _at_work(self, task: SentTask, last: TaskView, handover: Handover, state: str) -> str:
-        text = f"{agent_name(task.worker, last.task_id, last.queue)} {state}{self._duration(last)}."
-        causes = (lenient.convert(last.brief, dict, key=RETURNED) or {}).get("causes")
-        if causes and causes[-1] in REASONS:
-            text += f" This is a further round, because {REASONS[causes[-1]]}."
-        if change := call_in(last.brief).change:
+    def _at_work(self, task: SentTask, found: StoredChange | None, handover: Handover, state: str) -> str:
+        duration = self._duration(found.task if found else self._store.task(task.task_id))
+        text = f"{agent_name(task.worker, task.task_id, task.queue)} {state}{duration}."
+        returned = found.change.returned if found else None
+        if returned and returned.cause in REASONS:
+            text += f" This is a further round, because {REASONS[returned.cause]}."
+        if merge := merge_of(found):
             place = (
-                "the user's uncommitted files" if change.is_uncommitted else self._branches.target_of(change)
+                "the user's uncommitted files" if merge.is_uncommitted else self._branches.target_of(merge)
             )
             text += f" It will land in {place}."
         text += _step(handover)
@@ -134,26 +134,18 @@ class Reports:
     def _duration(self, task: TaskView) -> str:
         return f", for {age(task.claimed_at, self._now_us)} so far" if task.claimed_at else ""
 
-    def _is_unfinished(self, task_id: str) -> bool:
-        try:
-            return not chain_of(self._store, task_id).has_ended
-        except NotFound:
-            return False
-
-    def _landing(self, task: SentTask) -> str:
-        chain = chain_of(self._store, task.task_id)
-        work = chain.tasks[-1]
-        result = self._store.results(work.task_id)[-1:] if is_started(task) else []
-        author = agent_name(result[0].worker, work.task_id, work.queue) if result else "its agent"
-        text = f"{author} has finished, but the work has not landed."
-        if is_started(task) and task.state == "leased":
-            step = _step(self._store.handover(chain.last.task_id))
-            text += f" It is being checked and reviewed{self._duration(chain.last)}.{step}"
+    def _landing(self, found: StoredChange) -> str:
+        task = found.task
+        saved = checkpoint_of(found)
+        text = f"{_author(found)} has finished, but the work has not landed."
+        if task.state == "leased":
+            step = _step(self._store.handover(task.task_id))
+            text += f" It is being checked and reviewed{self._duration(task)}.{step}"
         else:
-            progress = Delegation(self._store, [], is_running=True).progress(task.task_id)
-            text += f" It waits for {' '.join(filter(None, (progress.waits_for, progress.pull_request)))}"
-        if task.reason:
-            text += f"\nAn earlier attempt to land it failed:\n{_excerpt(error_excerpt(task.reason))}"
+            link = saved.pull_request.record.link if saved.pull_request else None
+            text += f" It waits for {saved.pull_request_waits_for or 'the merge queue'} {link or ''}".rstrip()
+        if task.last_error:
+            text += f"\nAn earlier attempt to land it failed:\n{_excerpt(error_excerpt(task.last_error))}"
         return text + _WATCH.format(task.task_id)
 
     def _question(self, task: SentTask, question_id: str, first: int, is_listed: bool) -> str:
@@ -177,7 +169,7 @@ class Reports:
             question = quote(redact(asked.question))  # with a line for each fact
             question += f"\n{_excerpt(review.escalation)}" if review.escalation else ""
             if review.attempt and is_listed:  # their diffs would keep the attempts from fitting side by side
-                cost = self._cost(chain_of(self._store, task.task_id))
+                cost = self._cost(self._store.code_change(task.task_id))
                 lines = [question, cost, *attempts.how_to_pick(task.task_id, question_id)]
                 return "\n".join(["is ready to be picked:", *filter(None, lines)])
             diff = _page(task.task_id, change_reports.diff_text(review.diff), first)
@@ -186,92 +178,92 @@ class Reports:
             question += f"\n{REPAIR}"
         return f"waits for the user's answer:\n{question}\n{relay(question_id)}"
 
-    def _ending(self, task_id: str, state: str, reason: str | None, first: int) -> str:
+    def _ending(self, task: TaskView, found: StoredChange | None, first: int) -> str:
         store = self._store
-        chain = chain_of(store, task_id)
-        change = call_in(chain.tasks[-1].brief).change
-        if state == "done":
-            lines = [self._result(task_id, chain, first)]
+        merge = merge_of(found)
+        earlier = change_reports.earlier_changes(store, found) if found and merge else []
+        commits = [
+            (each.change.landed, self._branches.verdict(each)) for each in earlier if each.change.landed
+        ]
+        if task.state != "done":
+            lines = self._failure(task, found)
+        elif found and merge:
+            lines = self._delivery(found, first, has_earlier_commit=bool(commits))
         else:
-            ending = "failed, and is not retried again" if state == "dead" else "was cancelled"
-            if chain.status is Status.REJECTED:
-                ending = "was rejected"
-                reason = chain.reason
-            lines = [f"{ending}:\n{_excerpt(reason or 'No reason was given.')}"]
-            if attempts.is_dropped(state, reason):
-                lines = ["was dropped, because the user has picked another attempt."]
-            if change:
-                target = self._branches.target_of(change)
-                lines.append(change_reports.of_unlanded(store, chain, target, self._starter.has_branch))
-            if state == "dead" and is_started(chain.tasks[0]):
-                lines.append("To try again, call tell. Set its `to` if another program should take over.")
-            elif chain.status is Status.REJECTED and is_started(chain.tasks[0]):
-                lines.append("If the user wants it reworked, call tell.")
-        if change and chain.landed and not self._branches.is_checked_out(change):
-            lines.append(change_reports.how_to_try(task_id))
-        if change:
-            lines += change_reports.of_earlier_commits(chain, self._branches.verdicts(chain))
-        if not is_started(chain.tasks[0]):
-            last_id = chain.tasks[-1].task_id
-            checkouts = self._checkouts
-            place = (
-                checkouts.of_result(store, last_id) if state == "done" else checkouts.of_unfinished(last_id)
-            )
-            lines += filter(None, [place])
-        else:
-            lines += change_reports.of_models(store, chain)
-            if cost := self._cost(chain):
+            lines = [self._answer(task, first)]
+        lines += change_reports.of_earlier_commits(commits)
+        if found and found.change.followed_by:
+            lines.append(f"The work continues as task {found.change.followed_by}.")
+        if found and is_started(task):
+            lines += change_reports.of_models(found)
+            if cost := self._cost(found):
                 lines.append(f"\n{cost}")
+        elif task.state == "done":
+            lines += filter(None, [self._checkouts.of_result(store, task.task_id)])
+        else:
+            lines += filter(None, [self._checkouts.of_unfinished(task.task_id)])
         return "\n".join(lines)
 
-    def _cost(self, chain: Chain[TaskView]) -> str:
-        used = used_by(self._store, *(task.task_id for task in (*chain.tasks, *chain.landings)))
+    def _failure(self, task: TaskView, found: StoredChange | None) -> list[str]:
+        """Describe a task that has failed, or was rejected or cancelled."""
+        ending = found.change.ending if found else None
+        reason = _excerpt(reason_of(task) or "No reason was given.")
+        advice = ""
+        if ending is Ending.DROPPED:
+            lines = ["was dropped, because the user has picked another attempt."]
+        elif ending is Ending.REJECTED:
+            lines = [f"was rejected:\n{reason}"]
+            advice = "If the user wants it reworked, call tell."
+        elif task.state == "dead":
+            lines = [f"failed, and is not retried again:\n{reason}"]
+            advice = "To try again, call tell. Set its `to` if another program should take over."
+        else:
+            lines = [f"was cancelled:\n{reason}"]
+        if found and (merge := merge_of(found)):
+            target = self._branches.target_of(merge)
+            lines.append(change_reports.of_unlanded(found, target, self._starter.has_branch))
+        return [*lines, advice] if advice and is_started(task) else lines
+
+    def _cost(self, found: StoredChange) -> str:
+        used = used_by(self._store, *found.task_ids)
         dollars = f"{used.dollars} at list prices" if self._starter.has_subscription else used.dollars
         amounts = (dollars if used.usd else "", f"{used.tokens:,} tokens" if used.tokens else "")
         cost = ", ".join(filter(None, amounts))
         return cost and f"Cost of this task, in total: {cost}."
 
-    def _result(self, task_id: str, chain: Chain[TaskView], first: int) -> str:
-        store = self._store
-        task = chain.tasks[-1]
-        result = next(
-            (submitted for submitted in reversed(store.results(task.task_id)) if submitted.ok), None
-        )
-        change = call_in(task.brief).change
-        if result is None or (change and chain.has_expired):
-            return f"{'has ended' if change else 'done'}, but its result is no longer stored"
-        author = agent_name(result.worker, task.task_id, task.queue)
-        if change:
-            summaries = _page(task_id, change_reports.summaries(store, chain), first)
-            warnings = change_reports.warnings(store, chain)
-            newest = chain.landed_round
-            if newest is None:
-                return "\n".join([f"ended without a change. {author} wrote:", summaries, *warnings])
-            heading = f"done by {author}:"
-            if not chain.has_new_commit:
-                heading = f"is still landed. Its follow-up ended without a change. {author} wrote:"
-            verdict = self._branches.verdicts(chain)[newest.outcome]
-            landing = change_reports.of_landing(store, newest, verdict)
-            draft = change_reports.pull_request_draft(
-                self._branches.git, verdict.moved_to or newest.outcome.into
-            )
-            return "\n".join([heading, summaries, *landing, *warnings, *draft])
+    def _delivery(self, found: StoredChange, first: int, *, has_earlier_commit: bool) -> list[str]:
+        """Describe a change that has landed, or had nothing to land."""
+        task_id = found.task.task_id
+        summaries = _page(task_id, change_reports.summaries(found), first)
+        warnings = change_reports.warnings(found)
+        landed = found.change.landed
+        if landed is None:
+            subject = "is still landed. Its follow-up ended" if has_earlier_commit else "ended"
+            return [f"{subject} without a change. {_author(found)} wrote:", summaries, *warnings]
+        verdict = self._branches.verdict(found)
+        lines = [f"done by {_author(found)}:", summaries]
+        lines += change_reports.of_landing(found, landed, verdict)
+        lines += warnings
+        lines += change_reports.pull_request_draft(self._branches.git, verdict.moved_to or landed.into)
+        if not self._branches.is_checked_out(found.change.assignment.merge):
+            lines.append(change_reports.how_to_try(task_id))
+        return lines
+
+    def _answer(self, task: TaskView, first: int) -> str:
+        result = next((each for each in reversed(self._store.results(task.task_id)) if each.ok), None)
+        if result is None:
+            return "done, but its result is no longer stored"
         output = result.output
         if isinstance(output, dict) and is_started(task):
             output = output.get("answer", output)
-        text = _page(task_id, output if isinstance(output, str) else json_text(output), first)
-        return f"done by {author}:\n{text}{self._commit(task_id) if chain.status is Status.LANDED else ''}"
+        text = _page(task.task_id, output if isinstance(output, str) else json_text(output), first)
+        return f"done by {agent_name(result.worker, task.task_id, task.queue)}:\n{text}"
 
-    def _commit(self, task_id: str) -> str:
-        progress = Delegation(self._store, [], is_running=True, git=self._branches.git).progress(task_id)
-        if progress.status != Status.LANDED:
-            return f"\nIt is no longer in its branch. It {progress.reason}."
-        where = " ".join(
-            filter(None, (progress.commit and f"as commit {progress.commit}", progress.pull_request))
-        )
-        return (
-            f"\nIt has landed {where}. Changed files ({progress.file_count:,}): {json_text(progress.files)}"
-        )
+
+def _author(found: StoredChange) -> str:
+    """Return the name of the agent that has last worked on a change."""
+    last = next((each for each in reversed(found.rounds) if each.worker), None)
+    return agent_name(last.worker, last.task_id, found.task.queue) if last else "its agent"
 
 
 def _step(handover: Handover) -> str:

@@ -1,8 +1,8 @@
 """Add, correct and cancel the tasks that one agent delegates: its `delegate`, `tell` and `cancel` tools.
 
 `held` has the tasks that the agent itself works on. A task delegated for one of them is its *part*, and the
-held task is the part's *waiter*. A *started* agent is one that Tessera runs for a task, with the options in a
-`Call`. Only a *lead*, an agent that holds no task, may ask for one.
+held task is the part's *waiter*. A *started* agent is one that Tessera runs for a task, with an
+`Assignment`. Only a *lead*, an agent that holds no task, may ask for one.
 """
 
 from __future__ import annotations
@@ -17,9 +17,8 @@ from msgspec.structs import replace
 
 from tessera.api.untrusted import attributed, quote_note
 from tessera.changes import steering
-from tessera.changes.calls import Call
-from tessera.changes.cancelling import Canceller
-from tessera.changes.lookups import chain_of
+from tessera.changes.assignments import Assignment
+from tessera.changes.lookups import find_change, newest_change
 from tessera.changes.names import attempt_ids
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.runtime import Runtime
@@ -50,7 +49,7 @@ class _NewTask(NamedTuple):
 
     fields: dict[str, Any]  # the arguments of `enqueue`
     identity: list[Any]  # from which its id is derived, so that a repeated call adds nothing
-    call: Call | None  # set if an agent is started for it
+    assignment: Assignment | None  # set if an agent is started for it
     agents: list[tuple[str | None, str]]  # the recipient and the model of each attempt
     origin: str
     parent: Lease | None  # the held task of which it is a part
@@ -94,13 +93,11 @@ class Sender:
     def cancel_parts(self, task_id: str) -> None:
         """Cancel what is left of the parts of a task that was cancelled while the agent held it.
 
-        The store leaves a part that was added during the cancellation, and a change's later rounds and
-        landings.
+        The store leaves a part that was added during the cancellation.
         """
-        canceller = Canceller(self._session.store(), PART_CANCELLED.format(task_id))
         for part in stalls.by_waiter(list(self._list.tasks.values()), [task_id]).get(task_id, []):
             with suppress(InvalidState):  # it has ended
-                canceller.cancel(part.task_id)
+                self._session.store().cancel(part.task_id, PART_CANCELLED.format(task_id))
 
     def delegate(self, request: Delegate, held: Held) -> str:
         """Add a task or its attempts, unless the agent still waits for identical ones."""
@@ -112,8 +109,9 @@ class Sender:
             self._enqueue(new, task_ids)
 
         lines = [f"{'Already delegated' if is_known else 'Delegated'} as {', '.join(task_ids)}."]
-        if new.call:
-            lines += [*new_tasks.remarks_on_files(new.call), *filter(None, [self._session.starter.notice])]
+        if new.assignment:
+            lines += new_tasks.remarks_on_files(new.assignment)
+            lines += filter(None, [self._session.starter.notice])
         if request.attempts:
             lines.append(attempts.PICKING)
         if not request.worktree:
@@ -125,37 +123,41 @@ class Sender:
         session = self._session
         agents = [self._recipient(attempt, held) for attempt in attempts.requests_in(request)]
         recipient, model = agents[0]
-        after = request.earlier()
+        after = sorted({self._follow_up_of(task_id) for task_id in request.earlier()})
         parent = new_tasks.parent_among(held, request.part_of)
         waiter = parent if parent and new_tasks.may_wait(session.store(), parent, after) else None
         origin = origin_of(waiter.task_id if waiter else session.conversation() or self._run_id)
 
-        fields: dict[str, Any] = {
-            "queue": session.member.queues[0],
-            "recipient": recipient,
-            "depends_on": after,
-        }
+        fields: dict[str, Any] = {"queue": session.member.queues[0], "recipient": recipient}
         fields |= new_tasks.task_fields(session.store(), request.text, session.name, origin, parent)
         owner = origin if waiter else session.name
         identity = [owner, fields["queue"], request.text.strip(), recipient, after]
 
-        call = new_tasks.call_for(session, request, model)
-        new_tasks.require_order(session, after, call)
-        if call:
-            fields |= new_tasks.started_fields(fields["brief"], call)
-            identity.append(new_tasks.identity_of(call))
+        assignment = new_tasks.assignment_for(session, request, model)
+        new_tasks.require_order(session, after, assignment)
+        if assignment:
+            fields |= new_tasks.started_fields(fields["brief"], assignment)
+            identity.append(new_tasks.identity_of(assignment))
         elif request.needs:
-            fields["needs"] = fields.pop("depends_on")
             identity.append("needs")
-        return _NewTask(fields, [*identity, *agents[1:]], call, agents, origin, parent, waiter)
+        fields |= new_tasks.dependency_fields(session.store(), after, are_needed=bool(request.needs))
+        return _NewTask(fields, [*identity, *agents[1:]], assignment, agents, origin, parent, waiter)
+
+    def _follow_up_of(self, task_id: str) -> str:
+        """Return the id of a task's last follow-up, or else `task_id`."""
+        found = find_change(self._session.store(), task_id)
+        if found is None or found.change.followed_by is None:
+            return task_id
+        return newest_change(self._session.store(), task_id).task.task_id
 
     def _enqueue(self, new: _NewTask, task_ids: list[str]) -> None:
         session = self._session
         new_tasks.require_room(session.store(), new.origin, is_task=new.waiter is not None)
-        if not new.call:
+        if not new.assignment:
             session.checkouts.note(task_ids[0], session.name, "sent")
-        if new.call and len(new.agents) > 1:
-            session.store().enqueue_batch(attempts.tasks_for(new.fields, new.call, task_ids, new.agents))
+        if new.assignment and len(new.agents) > 1:
+            tasks = attempts.tasks_for(new.fields, new.assignment, task_ids, new.agents)
+            session.store().enqueue_batch(tasks)
         else:
             session.store().enqueue(task_id=task_ids[0], **new.fields)
         self.reporter.refresh()
@@ -228,7 +230,6 @@ class Sender:
         task = self._own(request.task_id, held)
         text = steering.checked(request.text)
         if new_tasks.is_started(task):
-            attempts.require_not_lost(store, task)
             return self._tell_started(replace(request, task_id=task.task_id, text=text), held)
         if request.to or request.branch:
             raise InvalidRequest(
@@ -236,7 +237,7 @@ class Sender:
                 next="Cancel it, and delegate it again.",
             )
         task_id = self._unfinished(task.task_id).task_id
-        if steering.is_coding_task(store, task_id):  # `tessera up` serves the same queue
+        if find_change(store, task_id):  # `tessera up` serves the same queue
             try:
                 return steering.tell(
                     store, task_id, attributed("message", text, f"The AI agent {name}"), name
@@ -259,25 +260,29 @@ class Sender:
         unread_result = [Reports(session).of_task(session.store().task(task_id), 0)] if has_ended else []
         if has_ended or unread is None:
             _require_lead(held)
-        lines = follow_ups.send(session, request, self._runtime, lambda: self._list.add([task_id]))
+        sent = follow_ups.send(session, request, self._runtime)
+        if sent.task_id != task_id:
+            self._list.mark_read([task_id])
+        self._list.take_over([sent.task_id])
         self.reporter.move_on()
-        self._list.rounds.forget()
         self.reporter.refresh()
-        return "\n".join([*unread_result, *lines, self.reporter.how_to_wait()])
+        return "\n".join([*unread_result, *sent.remarks, self.reporter.how_to_wait()])
 
     def cancel(self, request: Cancel, held: Held) -> str:
         """Cancel a task, which then needs no reading."""
         task_id = self._unfinished(self._own(request.task_id, held).task_id).task_id
-        Canceller(self._session.store(), f"{self._session.name}: {request.reason}").cancel(task_id)
+        self._session.store().cancel(task_id, f"{self._session.name}: {request.reason}")
         self._list.mark_read([task_id])
         edits = self._session.checkouts.of_unfinished(task_id)
-        branches = change_reports.of_leftovers(chain_of(self._session.store(), task_id))
+        branches = change_reports.of_leftovers(
+            new_tasks.merge_of(find_change(self._session.store(), task_id))
+        )
         return "\n".join(filter(None, [_CANCELLED, edits, branches]))
 
     def _own(self, task_id: str, held: Held) -> TaskView:
-        """Return a task of this sender, or of a lead that has exited, whose job it then takes over."""
+        """Return a task of this sender, or its last follow-up. The job of an exited lead is taken over."""
         session = self._session
-        task = session.store().task(task_id, follow=True)
+        task = session.store().task(self._follow_up_of(task_id), follow=True)
         is_from_conversation = (task.labels or {}).get(ORIGIN) == origin_of(
             session.conversation() or self._run_id
         )
@@ -293,14 +298,11 @@ class Sender:
 
     def _unfinished(self, task_id: str) -> TaskView:
         task = self._session.store().task(task_id, follow=True)
-        if self._has_ended(task):
+        if task.state in ENDED_STATES:
             raise InvalidState(
                 "the task has already ended", next="Call status. If more work is needed, delegate a new task."
             )
         return task
-
-    def _has_ended(self, task: TaskView) -> bool:
-        return chain_of(self._session.store(), task.task_id).has_ended
 
 
 def _require_lead(held: Held) -> None:

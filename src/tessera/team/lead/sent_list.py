@@ -10,28 +10,31 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
-from functools import lru_cache
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
-from tessera.changes.calls import call_in
-from tessera.changes.sent_rounds import Rounds
+from tessera.changes.change import Ending, Phase
+from tessera.changes.lookups import find_change
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.paging import all_items
 from tessera.core.task_addresses import ORIGIN, origin_of
 from tessera.models import SentTask
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.leases import lease_files
-from tessera.team.lead.new_tasks import is_started
-
-TASKS_CACHED_MAX: Final = 20_000
+from tessera.team.lead.new_tasks import merge_of
 
 
-class _Facts(NamedTuple):
-    is_change: bool
-    depends_on: list[str]
+class Facts(NamedTuple):
+    """What the store's list does not show of a task. The defaults are those of one that is not a change."""
+
+    is_change: bool = False  # its work is to land
+    is_landing: bool = False  # the merge worker has it
+    ending: Ending | None = None
+    attempts: tuple[str, ...] = ()
+    awaits_pick: bool = False
+    depends_on: tuple[str, ...] = ()
 
 
 class SentList:
@@ -48,8 +51,7 @@ class SentList:
         self._owner = ("", "")  # a conversation and its name
         self._awaited: list[str] = []  # the ids in the conversation's file
         self._elsewhere: set[str] = set()  # those of them that were last seen on a running agent's list
-        self._task = lru_cache(TASKS_CACHED_MAX)(self._read)
-        self.rounds = Rounds(session.store)
+        self._facts: dict[str, Facts] = {}  # by task id; likewise replaced
         self.tasks: dict[str, SentTask] = {}
         self.changes: set[str] = set()
 
@@ -65,8 +67,9 @@ class SentList:
         if not session.is_still_named(name):  # a resumed conversation has taken back the name and its list
             return
         missing = self._follow_missing({each.task_id for each in sent})
-        self.changes = self._changes_among(sent)
-        self.tasks = {task.task_id: task for task in self.rounds.follow(sent)}
+        self._facts = {task.task_id: self._current_facts(task) for task in sent}
+        self.changes = self._changes()
+        self.tasks = {task.task_id: task for task in sent}
         origin = origin_of(conversation)
         own_ids = [
             each.task_id
@@ -75,6 +78,10 @@ class SentList:
         ]
         if (awaited := list(dict.fromkeys(own_ids + missing))) != self._awaited:
             self._save(conversation, awaited)
+
+    def facts(self, task: SentTask) -> Facts:
+        """Return what the last `refresh` has read about a task's change."""
+        return self._facts.get(task.task_id, Facts())
 
     def take_over(self, task_ids: list[str]) -> None:
         """Move another lead's tasks to this list, and wait for them as if this conversation had sent them."""
@@ -109,22 +116,36 @@ class SentList:
         self._elsewhere = taken.intersection(missing + was_taken)
         return sorted(self._elsewhere.union(was_taken))
 
-    def _changes_among(self, tasks: list[SentTask]) -> set[str]:
-        listed = {task.task_id for task in tasks}
-        pending = [sent.task_id for sent in tasks if is_started(sent) and self._task(sent.task_id).is_change]
+    def _changes(self) -> set[str]:
+        pending = [task_id for task_id, facts in self._facts.items() if facts.is_change]
         change_ids = set(pending)
         while pending:
-            earlier = listed.intersection(self._task(pending.pop()).depends_on) - change_ids
+            earlier = (self._facts.keys() & self._facts[pending.pop()].depends_on) - change_ids
             change_ids |= earlier
             pending += earlier
         return change_ids
 
-    def _read(self, task_id: str) -> _Facts:
-        try:
-            task = self._session.store().task(task_id)
-        except NotFound:  # retention has just removed it
-            return _Facts(is_change=False, depends_on=[])
-        return _Facts(call_in(task.brief).change is not None, task.depends_on)
+    def _current_facts(self, task: SentTask) -> Facts:
+        """Read a task's facts, unless it is as it was at the last poll."""
+        if self.tasks.get(task.task_id) == task:
+            return self.facts(task)
+        store = self._session.store()
+        found = find_change(store, task.task_id)
+        if found is None:
+            with suppress(NotFound):  # retention has just removed it
+                return Facts(depends_on=tuple(store.task(task.task_id).depends_on))
+            return Facts()
+        change = found.change
+        attempts = change.assignment.merge.attempts
+        asked = store.question(task.question_id) if attempts and task.question_id else None
+        return Facts(
+            is_change=merge_of(found) is not None,
+            is_landing=change.phase is Phase.LANDING,
+            ending=change.ending,
+            attempts=attempts,
+            awaits_pick=asked is not None and asked.purpose == "review",
+            depends_on=tuple(found.task.depends_on),
+        )
 
     def _restore(self, conversation: str) -> None:
         current = self._current(self._load([conversation, *self._session.earlier_conversations()]))

@@ -2,7 +2,7 @@
 
 A task is *stalled* if it makes no progress. `is_started` is true if Tessera starts an agent for the task;
 what holds such a task back is an *obstacle*. Other tasks go to running agents or workers, and what holds them
-back is *trouble*. A *landing* is a task that merges finished work.
+back is *trouble*.
 """
 
 from __future__ import annotations
@@ -14,10 +14,9 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from tessera.changes.names import LANDING_QUEUE_SUFFIX, TEAM_QUEUES
-from tessera.changes.sent_rounds import is_rejected
 from tessera.core.grouping import group_by
 from tessera.core.limits import SECOND_US
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.purposes import INTERRUPTED_AT
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import ORIGIN, barred_agent, origin_of, recipient_of
@@ -28,6 +27,7 @@ from tessera.monitoring.attention import Finding, pause_finding, paused_queue, t
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.lead.new_tasks import is_started
 from tessera.team.lead.reports import Reports
+from tessera.team.lead.sent_list import SentList
 from tessera.team.setup.set_up_record import missing_tools
 from tessera.team.started.records import relay
 
@@ -64,6 +64,7 @@ def wake_reasons(
     stranded: Container[str],
     changes: Container[str],
     now_us: int,
+    rejected: Container[str] = (),
 ) -> dict[str, str]:
     """Return why the sender is needed, by task or question.
 
@@ -72,9 +73,10 @@ def wake_reasons(
     batches = group_by(sent, lambda task: task.task_id in changes).values()
     groups = (group for batch in batches for group in by_waiter(batch, held).items())
     stalled = {stall_of(task.task_id): _stall_reason(task) for task in sent if task.task_id in stranded}
-    return stalled | dict(
+    reasons = dict(
         reason for waiter, group in groups for reason in _group_reasons(group, waiter, stranded, now_us)
     )
+    return stalled | reasons | {task.task_id: "one was rejected" for task in sent if task.task_id in rejected}
 
 
 def _is_late(task: SentTask, now_us: int) -> bool:
@@ -88,13 +90,13 @@ def stall_of(task_id: str) -> str:
 
 
 def _stall_reason(task: SentTask) -> str:
-    is_held = task.state != "ready" and task.queue not in TEAM_QUEUES
+    is_held = task.state != "ready" and task.queue != TEAM_QUEUE
     return "an agent has stopped working on one" if is_held else "no agent takes one"
 
 
 def _is_stuck(task: SentTask, stranded: Container[str]) -> bool:
     """Return True if a task's agent waits for help, which must not hold back the others' results."""
-    if task.queue in TEAM_QUEUES:
+    if task.queue == TEAM_QUEUE:
         return bool(task.question_id or task.task_id in stranded)
     return task.state != "ready" and task.task_id in stranded
 
@@ -105,9 +107,7 @@ def _group_reasons(
     is_complete = all(task.state in ENDED_STATES or _is_stuck(task, stranded) for task in group)
     is_stalled = _is_group_stalled(group, now_us)
     for task in group:
-        if is_rejected(task):
-            yield task.task_id, "one was rejected"
-        elif task.state in ("dead", "cancelled"):
+        if task.state in ("dead", "cancelled"):
             yield task.task_id, "one failed" if task.state == "dead" else "one was cancelled"
         elif task.state == "done":
             if is_complete or is_stalled:  # an absent recipient must not hold back the others' results
@@ -131,8 +131,9 @@ class Stalls:
         task_ids: The tasks that were stalled at the last `refresh`.
     """
 
-    def __init__(self, session: JoinedSession) -> None:
+    def __init__(self, session: JoinedSession, sent: SentList) -> None:
         self._session = session
+        self._sent = sent
         self._causes: dict[str, str] = {}  # by task: its last obstacle, or else its queue and any trouble
         self._since_us: dict[str, int] = {}  # by task: when its cause was first seen
         self._reports = Counter[tuple[str, str]]()  # by task and cause
@@ -156,7 +157,8 @@ class Stalls:
             self.forget()
         self._view_key = view_key
         has_work = any(is_started(task) and task.state in ("ready", "leased") for task in tasks)
-        self._session.starter.keep_running(self._session.store, has_work=has_work)
+        if has_work:
+            self._session.starter.keep_running()
         self._situation.cache_clear()
         for task in tasks:
             self._follow(task, seen)
@@ -172,10 +174,10 @@ class Stalls:
         """Return why a task makes no progress and what to do, or "" if nothing is known to be wrong."""
         if is_started(task):
             obstacle = self._obstacle(task)
-            what = "Its review or merge cannot" if _is_landing(task) else "No agent can"
+            what = "Its review or merge cannot" if self._is_landing(task) else "No agent can"
             verb = "start" if task.state == "ready" else "continue"
             return obstacle and f"{what} {verb}. Tell the user, and run no command for them: {obstacle}"
-        if _is_landing(task):
+        if self._is_landing(task):
             if not self._is_stalled(task):
                 return ""
             return f"{_NO_LANDER} It was {Reports(self._session).unlanded_result(task.task_id)}"
@@ -224,14 +226,14 @@ class Stalls:
 
     def _obstacle(self, task: SentTask) -> str:
         situation = None if task.state in ENDED_STATES else self._situation()
-        if stall := situation and situation.of(task):
+        if stall := situation and situation.of(task, is_landing=self._is_landing(task)):
             return f"{stall.reason} {relay(stall.question_id)}" if stall.question_id else stall.reason
         pause = self._pause(task.queue) if task.state == "ready" else None
         return f"{pause.summary}. To end that, run `{pause.command}`." if pause else ""
 
     def _trouble(self, task: SentTask) -> str:
         """Return what the user's `status` says about the agents of a task that is not for a started one."""
-        if task.state in ENDED_STATES or _is_landing(task):
+        if task.state in ENDED_STATES or self._is_landing(task):
             return ""
         agents = self._agents()
         if task.state != "leased":
@@ -261,8 +263,9 @@ class Stalls:
                 agent.name == task.worker and agent.state == "busy" for agent in self._agents().running
             )
         is_late = _is_late(task, self._now_us)
-        if _is_landing(task):
-            return is_late and not (task.question_id or self._session.store().backlog(task.queue).leased)
+        if self._is_landing(task):
+            has_lander = any(recipient_of(task.labels) in each.addresses for each in self._agents().workers)
+            return is_late and not (task.question_id or has_lander)
         if task.state not in ("ready", "leased"):
             return False
         takers = self._agents().takers(*_route(task))
@@ -275,9 +278,8 @@ class Stalls:
             return not self._session.store().backlog(task.queue).leased
         return False
 
-
-def _is_landing(task: SentTask) -> bool:
-    return task.queue.endswith(LANDING_QUEUE_SUFFIX)
+    def _is_landing(self, task: SentTask) -> bool:
+        return self._sent.facts(task).is_landing
 
 
 def _route(task: SentTask) -> tuple[str, str | None, str | None]:

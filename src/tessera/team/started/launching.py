@@ -1,4 +1,4 @@
-"""Start the background supervisor, and restart it after a decision such as an approval or a retry.
+"""Start the background supervisor.
 
 The work is done by the program `supervisor/lead_requests.py`. That is a separate process, because it needs
 the environment of the user's terminal, of which Codex gives its MCP servers only a part.
@@ -13,26 +13,19 @@ import subprocess
 import sys
 import threading
 import weakref
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from fnmatch import fnmatchcase
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Final, TypeVar
+from typing import IO, Final, TypeVar
 
 import msgspec
 
 from tessera.agent_programs import PROGRAMS
-from tessera.changes.names import LIMITS_QUEUE, TEAM_QUEUES
 from tessera.core.redaction import redact
-from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import last_lines
-from tessera.core.timestamps import instant_us
 from tessera.team.started.records import Offer, Records, Repair, Repaired, Start, Started, SupervisorReport
-from tessera.team.started.stalls import unfinished
 from tessera.wake.presence import Process
-
-if TYPE_CHECKING:
-    from tessera.library import Tessera
 
 ERROR_CHARS_MAX: Final = 800
 Response = TypeVar("Response", Started, Repaired, Offer)
@@ -166,43 +159,3 @@ def start_supervisor(records: Records, environ: Mapping[str, str], *, renews: bo
         with suppress(OSError):  # a full disk is reported separately
             records.save(SupervisorReport(Process(0, ""), is_on_demand=True, problem=problem))
     return problem
-
-
-class Restarts:
-    """Starts the supervisor if there is work, and the leads' tasks have changed since the last try.
-
-    No interface reports its decisions, so each process that offers one watches the store. A process that only
-    reads, such as `tessera status` after a reboot, starts no agent.
-    """
-
-    def __init__(
-        self, records: Records, environ: Callable[[], Mapping[str, str]], runtime: Runtime, since_us: int
-    ) -> None:
-        """Watch for the changes after `since_us`, which is an earlier result of `runtime.elapsed_us`."""
-        self._records = records
-        self._environ = environ
-        self._runtime = runtime
-        self._since_us = since_us
-
-    def poll(self, open_store: Callable[[], Tessera]) -> str:
-        """Start the supervisor if it is due. Return why it then cannot run, or ""."""
-        if self._records.running() or not self._records.consent():
-            return ""
-        store = open_store()
-        counts = store.counts()
-        queues = counts.queues
-        if not any(queues[name].ready or queues[name].leased for name in queues.keys() & TEAM_QUEUES):
-            return ""
-        now_us = self._runtime.elapsed_us()
-        age_us = min(now_us - self._since_us, self._runtime.now_us() - self._records.deliberate_exit_us())
-        since_us = instant_us(counts.as_of) - age_us  # by the store's clock
-        newest = (
-            task
-            for name in queues.keys() & {*TEAM_QUEUES, LIMITS_QUEUE}
-            for task in store.find_tasks(queue=name, sort="changed", limit=1).tasks
-        )
-        if not any(instant_us(task.updated_at) >= since_us for task in newest):
-            return ""
-        has_work = any(task.state != "waiting" for task in unfinished(self._records, store))
-        self._since_us = now_us
-        return start_supervisor(self._records, self._environ()) if has_work else ""

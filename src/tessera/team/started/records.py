@@ -21,7 +21,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
-from tessera.changes.calls import Call
+from tessera.changes.assignments import Assignment
 from tessera.core.documents import lenient
 from tessera.core.locations.repository_store import TEAM_CONSENT, Repository, repository_of
 from tessera.core.system.disk_writes import write_atomically
@@ -136,7 +136,7 @@ class Started(msgspec.Struct, frozen=True):
     """The response to `Start`."""
 
     problem: str = ""  # why no agent can start, and what the user can do
-    call: Call | None = None  # the options of the task
+    call: Assignment | None = None  # of the task
     notice: str = ""  # which edits of `swarm.toml` are not in effect
     baseline: str = ""  # for a change: what fails on its target already
     advice: str = ""  # what the lead can do about `problem` without the user

@@ -16,20 +16,24 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUES
+from tessera.changes.change import Phase
+from tessera.changes.lookups import all_changes
 from tessera.changes.problems import Kind, kind_of
+from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import PAGE_MAX
 from tessera.core.locations import checkout_update, repository_store, store_paths
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.paging import all_items
 from tessera.core.redaction import redact
 from tessera.core.task_addresses import recipient_of, team_of
 from tessera.monitoring.attention import Finding
-from tessera.team.started.records import TEAM_COMMAND, Records, team_id
+from tessera.team.started.records import ANY, TEAM_COMMAND, Consent, Records, team_id
 
 if TYPE_CHECKING:
+    from tessera.changes.models import StoredChange
     from tessera.library import Tessera
-    from tessera.models import FoundTask, SentTask
+    from tessera.models import SentTask, TaskView
 
 FREE_BYTES_MIN: Final = 1 << 20  # a disk with less counts as full, as failed writes leave a few blocks free
 _NOT_RUNNING: Final = "The supervisor that runs the agents has exited. To restart it, run `tessera team`."
@@ -76,9 +80,9 @@ class Situation:
         """The edits of `swarm.toml` that the running agents ignore, or ""."""
         return self._report.notice if self._report and self._is_running else ""
 
-    def of(self, task: SentTask | FoundTask) -> Stall | None:
+    def of(self, task: SentTask | TaskView, *, is_landing: bool) -> Stall | None:
         """Return the one reason why an unfinished task is stalled, or None if none is known."""
-        if stall := self.disk or self._refusal or (task.queue == TEAM_LANDINGS and self.checkout):
+        if stall := self.disk or self._refusal or (is_landing and self.checkout):
             return stall
         report = self._report
         if task.state not in ("ready", "leased"):
@@ -87,7 +91,8 @@ class Situation:
             return Stall((report and report.problem) or _NOT_RUNNING, TEAM_COMMAND)
         if report.trouble:
             return Stall(report.trouble)
-        recipient = recipient_of(task.labels) or ""
+        consent = self._records.consent()
+        recipient = address_of(task.labels, consent) if consent else ""
         reason = task.state == "ready" and report.obstacles and report.obstacles.get(recipient, _NOT_SERVED)
         return Stall(redact(reason), question_id=report.questions.get(recipient, "")) if reason else None
 
@@ -101,7 +106,11 @@ class Situation:
     def findings(self, store: Tessera) -> list[Finding]:
         """Return each stall once, as `status` and the web UI list it. They list the questions themselves."""
         self.withdraw_advice(store)
-        stalls = dict.fromkeys([self.checkout, *map(self.of, unfinished(self._records, store))])
+        of_tasks = (
+            self.of(found.task, is_landing=found.change.phase is Phase.LANDING)
+            for found in _unfinished_changes(self._records, store)
+        )
+        stalls = dict.fromkeys([self.checkout, *of_tasks])
         findings = [
             Finding("stalled", stall.reason, stall.command)
             for stall in stalls
@@ -136,16 +145,33 @@ class Situation:
         return bool(self._report and self._report.process.is_running())
 
 
-def unfinished(records: Records, store: Tessera) -> Iterator[FoundTask]:
-    """Yield the repository's unfinished tasks and landings. Other repositories may share the queues."""
+def address_of(labels: object, consent: Consent) -> str:
+    """Return the address of the workers that take a task of the team's queue. By default, any agent does."""
+    return recipient_of(labels) or consent.address(ANY)
+
+
+def is_teams(labels: object, team: str) -> bool:
+    """Return True if the team with this id takes a task of the team's queue, which others may share."""
+    recipient = recipient_of(labels)
+    return recipient in (None, DEFAULT_LANDER) or team_of(recipient or "") == team
+
+
+def unfinished(records: Records, store: Tessera) -> Iterator[TaskView]:
+    """Yield the repository's unfinished tasks."""
+    return (found.task for found in _unfinished_changes(records, store))
+
+
+def _unfinished_changes(records: Records, store: Tessera) -> Iterator[StoredChange]:
+    counts = store.counts().queues.get(TEAM_QUEUE)
+    if counts is None or not (counts.ready or counts.leased or counts.waiting):
+        return
     consent = records.consent()
-    team = consent.team if consent else team_id(records.repository.main)
-    counts = store.counts().queues
-    for queue in counts.keys() & TEAM_QUEUES:
-        for state in ("ready", "leased", "waiting"):
-            if getattr(counts[queue], state):
-                tasks = all_items(store.find_tasks, queue=queue, state=state, limit=PAGE_MAX)
-                yield from (task for task in tasks if team_of(recipient_of(task.labels) or "") == team)
+    changes = all_changes(store, TEAM_QUEUE, unfinished=True)
+    if consent:
+        yield from (found for found in changes if is_teams(found.task.labels, consent.team))
+    else:  # the user's own queue may have the same name
+        team = team_id(records.repository.main)
+        yield from (found for found in changes if team_of(recipient_of(found.task.labels) or "") == team)
 
 
 def _is_full(directory: str | Path) -> bool:

@@ -15,15 +15,16 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from tessera.changes.calls import Call
+from msgspec.structs import replace
+
+from tessera.changes.assignments import Assignment
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState
 from tessera.core.limits import SECOND_US
 from tessera.core.locations import repository_store
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened
-from tessera.library import Tessera
 from tessera.monitoring.triage.agent_list import normalized
-from tessera.team.started import launching
+from tessera.team.started import autostart, launching
 from tessera.team.started.launching import Launcher, list_models, repair
 from tessera.team.started.records import (
     ANY,
@@ -66,10 +67,8 @@ class Starter:
         self._environ = environ
         self._store = store
         self._runtime = runtime
-        self._restarts = self._records and launching.Restarts(
-            self._records, environ, runtime, runtime.elapsed_us()
-        )
-        self._started_us = self._polled_us = runtime.elapsed_us() - RETRY_SECONDS * SECOND_US
+        autostart.serve_agent(environ)
+        self._started_us = runtime.elapsed_us() - RETRY_SECONDS * SECOND_US
         self._own: Process | None = None  # the supervisor that has this lead's environment
         self.notice = ""  # of the last `prepare`: edits of `swarm.toml` that are not in effect, and failures
         self._baselines: set[str] = set()  # the reports of failing tests that the lead has already received
@@ -103,7 +102,7 @@ class Starter:
         return consent.address(_known_name(consent, "to", to or default_name))
 
     def with_model(self, to: str | None, model: str, own_program: str | None = None) -> tuple[str, str]:
-        """Return the address of agents that have a model, and the value for `Call.model`.
+        """Return the address of agents that have a model, and the value for `Assignment.model`.
 
         Without `to`, any program may have it, and the lead's own is preferred. Raise `InvalidRequest`, with
         the programs' lists, if none has.
@@ -118,7 +117,7 @@ class Starter:
         return consent.address(selection.agent.name), selection.model
 
     def lander(self, review: str | None) -> str:
-        """Return the address of the landings that `review` reviews. Raise an error if it cannot."""
+        """Return the address of the merge worker for `review`. Raise an error if it cannot."""
         consent = self._consent()
         if not review:
             return consent.lander("" if consent.reviewer else ANY)
@@ -140,8 +139,8 @@ class Starter:
         except OSError:
             return False
 
-    def prepare(self, worktree: Worktree, text: str, place: Place | None = None) -> Call:
-        """Start the supervisor, and return the options of a task on the lead's checkout as it is now."""
+    def prepare(self, worktree: Worktree, text: str, place: Place | None = None) -> Assignment:
+        """Start the supervisor, and return the assignment of a task on the lead's checkout as it is now."""
         self._consent()
         if not self._directory.is_dir():
             raise InvalidState(
@@ -157,7 +156,7 @@ class Starter:
         self.notice = "\n".join(filter(None, (started.notice, news)))
         if started.call is None:
             raise InvalidState(f"no agent was started: {started.problem}", next=started.advice or _FOR_USER)
-        return started.call
+        return replace(started.call, is_read_only=worktree == "read")
 
     def repair(self, request: Repair) -> str:
         """Store, try or apply proposed settings, and return the outcome."""
@@ -168,24 +167,21 @@ class Starter:
             raise InvalidRequest(response.problem)
         return response.text
 
-    def keep_running(self, store: Callable[[], Tessera], *, has_work: bool) -> None:
-        """Start the supervisor for this lead's runnable tasks, or else after a decision about any others."""
+    def keep_running(self) -> None:
+        """Start the supervisor for this lead's runnable tasks."""
         now_us = self._runtime.elapsed_us()
         if not (self._records and self.is_set_up):
             return
         before = self._supervisor()
-        renews = has_work and before != self._own
+        renews = before != self._own
         if not (self._records.needs_start(renews=renews) and self._uses_repository_store()):
             return
         report = self._records.supervisor()
         seconds = RETRY_SECONDS if before or (report and report.problem) else RESTART_SECONDS
-        if has_work and now_us >= self._started_us + seconds * SECOND_US:
+        if now_us >= self._started_us + seconds * SECOND_US:
             launching.start_supervisor(self._records, self._environ(), renews=renews)
             self._note_start(before)
             self._started_us = self._runtime.elapsed_us()
-        elif self._restarts and now_us >= self._polled_us + RESTART_SECONDS * SECOND_US:
-            self._polled_us = now_us
-            self._restarts.poll(store)
 
     def situation(self) -> Situation | None:
         """Return the current state of the started agents, or None outside a repository."""

@@ -14,15 +14,15 @@ import asyncio
 from contextlib import suppress
 from typing import Any
 
-from tessera.changes.names import LIMITS_QUEUE, helper_queues, with_landings
+from tessera.changes.names import LIMITS_QUEUE, helper_queues
 from tessera.core.errors import Forbidden, InvalidState, NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.names import TEAM_QUEUE
 from tessera.core.purposes import is_for_person
-from tessera.core.task_addresses import sender_of
+from tessera.core.task_addresses import is_reserved, recipient_of, sender_of
 from tessera.library import Tessera
 from tessera.mcp.tool_catalog import Tool, internal
-from tessera.models import Question
+from tessera.models import Question, TaskView
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.leases.agent_session import AgentSession
 
@@ -50,6 +50,11 @@ async def execute(agent: AgentSession, session: JoinedSession, tool: Tool, argum
                 f"only the team works on the tasks of the queue {queue}, which hold people's approvals",
                 next="Do not retry. If one of them waits for the user, ask them to run: tessera answer",
             )
+    if any(map(is_reserved, await _addresses(agent, arguments))):
+        raise Forbidden(
+            "only the team works on the tasks of its merge queue, which hold people's approvals",
+            next="Do not retry. If one of them waits for the user, ask them to run: tessera answer",
+        )
     return await agent.execute(tool, arguments)
 
 
@@ -87,7 +92,7 @@ async def _is_for_person(agent: AgentSession, question: Question) -> bool:
 
 
 def _coding_queues(store: Tessera) -> list[str]:
-    return with_landings({queue.name for queue in store.queues()})
+    return [queue.name for queue in store.queues() if queue.coding_agents]
 
 
 def _is_helper_queue(store: Tessera, queue: str) -> bool:
@@ -96,12 +101,31 @@ def _is_helper_queue(store: Tessera, queue: str) -> bool:
 
 async def _queues(agent: AgentSession, arguments: dict[str, Any]) -> set[str]:
     """Return the queues in which a request claims or adds tasks, or uses a lease that is not the agent's."""
+    queues = {*_values(arguments, "queue"), *(arguments.get("queues") or ())}
+    task = await _leased_by_other(agent, arguments)
+    return queues | {task.queue} if task else queues
+
+
+async def _addresses(agent: AgentSession, arguments: dict[str, Any]) -> set[str]:
+    """Return the recipients whose tasks a request claims or adds, or whose lease it uses."""
+    addresses = {*_values(arguments, "recipient"), *(arguments.get("addresses") or ())}
+    task = await _leased_by_other(agent, arguments)
+    return addresses | {recipient_of(task.labels) or ""} if task else addresses
+
+
+def _values(arguments: dict[str, Any], name: str) -> list[str]:
+    """Return the values of a field in a request, and in the tasks that it adds."""
     parts = [arguments, arguments.get("task"), *arguments.get("children", ())]
-    queues = [part["queue"] for part in parts if isinstance(part, dict) and part.get("queue")]
+    return [part[name] for part in parts if isinstance(part, dict) and part.get(name)]
+
+
+async def _leased_by_other(agent: AgentSession, arguments: dict[str, Any]) -> TaskView | None:
+    """Return the task of a request that has a fencing token, unless the agent holds that task."""
     if "fencing_token" in arguments and arguments["task_id"] not in agent.leases:
         with suppress(NotFound):  # the operation reports it
-            queues.append((await agent.execute(internal("task"), {"task_id": arguments["task_id"]})).queue)
-    return {*queues, *(arguments.get("queues") or ())}
+            task: TaskView = await agent.execute(internal("task"), {"task_id": arguments["task_id"]})
+            return task
+    return None
 
 
 async def _resume(agent: AgentSession, session: JoinedSession, tool: Tool, arguments: dict[str, Any]) -> Any:

@@ -18,9 +18,10 @@ from typing import Any, Final, get_args
 from msgspec.structs import replace
 
 from tessera.agent_programs.claude import CLAUDE
+from tessera.changes.change import Phase
 from tessera.changes.git_history import whole_diffs
 from tessera.changes.git_history.reader import reader_of
-from tessera.changes.names import TEAM_LANDINGS
+from tessera.changes.lookups import find_change
 from tessera.changes.problems import takes_answer
 from tessera.changes.reviews import display, questions, verdicts
 from tessera.changes.reviews.verdicts import COMMENT_CHARS_MAX, Decision, Review, Verdict
@@ -125,8 +126,9 @@ def _record(store: Tessera, question: QuestionForm, reply: FormReply, directory:
     if question.review and content["answer"] == verdicts.APPROVE:
         whole = whole_diffs.of_review(question.review, repositories_of(reader_of(directory)))
         whole.require_no_gap(question.review.authors[0])
+    found = find_change(store, question.asked.task_id)
+    is_landing = found is not None and found.change.phase is Phase.LANDING
     store.answer(question.asked.question_id, answer, worker=f"{user_name()} (tessera dialog)")
-    is_landing = question.asked.queue == TEAM_LANDINGS
     return f"The user has answered: {_shown(answer)}" + (_NOT_LANDED if is_landing else "")
 
 
