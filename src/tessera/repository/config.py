@@ -396,7 +396,7 @@ class Review(Struct, frozen=True, forbid_unknown_fields=True):
         task_usd: The budget in dollars for reviewing one commit.
         task_tokens: The budget in tokens for reviewing one commit.
         account: The account whose usage limit applies. Default: the program's name.
-        by_default: Whether an agent reviews a change that a lead delegates, if no reviewer is named. It is
+        by_default: Whether an agent reviews each change for which no reviewer is named. It is
             another program that is logged in, or else the author's program in a fresh conversation.
     """
 

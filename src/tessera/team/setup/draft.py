@@ -49,7 +49,7 @@ _REVIEW: Final = """\
 # [review]                  # who must approve a branch before it lands
 # person = true
 # program = "codex"         # a reviewer agent for every branch
-# by_default = false        # do not review a lead's change unless a reviewer is named
+# by_default = false        # do not review a change unless a reviewer is named
 """
 _PROVENANCE: Final = """\
 # [provenance]              # each landing's signed statement stays private, unless you publish it
