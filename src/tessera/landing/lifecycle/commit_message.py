@@ -144,7 +144,14 @@ class Contribution(NamedTuple):
 
 
 def message_for(context: Context, saved: agent_checkpoint.Checkpoint, title: str, answer: str) -> str:
-    """Compose the commit message for the leased task's work, including the earlier work that it continues."""
+    """Compose the commit message for the leased task's work, including the earlier work that it continues.
+
+    If `saved` has no model, it gets the one from the reported usage, so that later rounds can name it too.
+    """
+    jobs = [] if saved.model else context.store.jobs(context.lease.task_id, limit=PAGE_MAX).jobs
+    own_jobs = [job for job in jobs if job.created_at >= held(context).change.since]  # not a reviewer's
+    if own_jobs and own_jobs[-1].model != saved.program:
+        saved.model = own_jobs[-1].model
     parts = _running_contributions(context, saved, answer)
     author, continued_by, repaired_by = roles(parts)
     trailers = [
@@ -228,7 +235,7 @@ def _contribution(store: Tessera, found: StoredChange, of_round: Round) -> Contr
     if cause and ((saved and saved.is_reply) or _resolves_conflicts(store, found, of_round)):
         summary = ""
     return Contribution(
-        *(_agent_of(store, of_round, saved) if saved else _named_in(output)),
+        *((saved.program, saved.model) if saved else _named_in(output)),
         summary,
         is_repair=cause not in (None, Cause.REDO),
         message=output.get("message", ""),
@@ -254,15 +261,6 @@ def _resolves_conflicts(store: Tessera, found: StoredChange, of_round: Round) ->
         earlier = landing.rounds
     saved = earlier[-1].landing if earlier else None
     return isinstance(saved, dict) and bool(saved.get(HAS_CONFLICTS))
-
-
-def _agent_of(
-    store: Tessera, of_round: Round, saved: agent_checkpoint.Checkpoint
-) -> tuple[str | None, str | None]:
-    """Return a round's agent program and model. A model that was not configured comes from reported usage."""
-    jobs = [] if saved.model else store.jobs(of_round.task_id, limit=PAGE_MAX).jobs
-    models = [job.model for job in jobs if job.worker == of_round.worker]  # not the reviewer's
-    return saved.program, models[-1] if models and models[-1] != saved.program else saved.model
 
 
 def _named_in(output: dict[str, Any]) -> tuple[str | None, str | None]:

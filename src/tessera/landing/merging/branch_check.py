@@ -342,7 +342,7 @@ def _silence_notice(repository: Repository, candidate: Candidate, seconds: float
     return (
         f"{candidate.title}: its check has printed nothing for {seconds / 60:.0f} minutes, and other changes"
         f" wait for it. It may hang, or wait for input. It is stopped after {landing.timeout_seconds:g} s"
-        f" (`timeout_seconds` in {config.FILE}). To see its output: tessera logs {candidate.context.lease.task_id}"
+        f" (`timeout_seconds` in {config.FILE}). To see its output: tessera logs {candidate.change_id}"
     )
 
 

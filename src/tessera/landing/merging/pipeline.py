@@ -257,7 +257,7 @@ class Pipeline:
         return events.SentBack(why, cause, summary, needs.commit, record, needs.has_failed)
 
     def _clean_up(self, candidate: Candidate, landed: Landed) -> None:
-        """Delete the branches of landed work, also those of failed and interrupted attempts, and report it."""
+        """Delete the branches of landed work, also of failed and interrupted attempts, and report it."""
         branches = self._repository.branches
         task_ids = [candidate.change_id, *candidate.task_ids]
         is_call = candidate.change.source is not None  # its subtasks land with it

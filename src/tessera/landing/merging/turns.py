@@ -1,7 +1,7 @@
 """Make merge workers (landers) take turns, so that only one at a time works on a queue.
 
-A worker does not claim a branch to land while another worker holds one. If two workers claim at the same moment,
-at least one sees the other's lease before it starts merging, and backs off.
+A worker does not claim a branch while another worker holds one. If two workers claim at the same moment, at
+least one sees the other's lease before it starts merging, and backs off.
 """
 
 from __future__ import annotations
