@@ -12,6 +12,7 @@ import msgspec
 import pytest
 
 import tessera
+from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.runtime import real_runtime
 from tessera.landing.lifecycle import issue_messages
 from tessera.landing.merging import approvals
@@ -318,14 +319,13 @@ def test_only_a_reply_keeps_the_approval_of_a_risky_change(
 
 
 def test_the_hints_after_a_failed_landing_name_the_users_task(project, workers, cli):
-    project.store.define_queue(QUEUES[1], max_attempts=1)
+    project.store.define_queue(QUEUE, max_attempts=1)
     issue, task_id = workers.issue("Add a", "echo 1 > a")
     workers.step()
-    lease = project.store.claim(QUEUES[1], "lander")
+    lease = project.store.claim(QUEUE, "lander", addresses=[DEFAULT_LANDER], only_addressed=True)
     project.store.submit(lease.task_id, lease.fencing_token, None, "key", ok=False, error="no")
     workers.poll()
     assert f"`tessera retry {task_id}`" in workers.posts(issue)[0]
-    assert "retry land:" not in cli.run("logs", task_id) + cli.run("logs", lease.task_id)
     cli.run("retry", task_id)
     land(workers, task_id)
 
@@ -431,7 +431,7 @@ def test_a_reopened_pull_request_does_not_repeat_a_finished_round(project, worke
     number = open_pull(workers, "a")
     workers.team.review(number, "approved", "Make it two.")
     workers.reach("a", "the agent", rounds=2)
-    project.store.cancel("land:again1:a", "Not now.")
+    project.store.cancel("a", "Not now.")
     workers.reach("a", "failed")
     workers.team.reopen(number)
     workers.reach("a", "review", rounds=2)

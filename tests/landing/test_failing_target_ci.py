@@ -43,7 +43,7 @@ class Scene:
         self.team.post_status(self.team.fetch()["main"], state, "lint (push)")
 
     def waits(self, text: str = WAITS) -> None:
-        self.workers.run_until(lambda: text in str(link_of(self.store, self.store.task("a"))))
+        self.workers.run_until(lambda: text in str(link_of(self.store.code_change("a"))))
         assert (len(self.workers.prompts("a")), head(self.workers, self.pull)) == (1, self.head)
 
     def round(self) -> str:
@@ -51,7 +51,7 @@ class Scene:
         return self.workers.prompts("a")[1]
 
     def lands_without_a_round(self) -> None:
-        self.workers.run_until(lambda: self.store.task("land:a").state == "done")
+        self.workers.run_until(lambda: self.store.task("a").state == "done")
         assert self.workers.outcome("a")["landed"]
         assert len(self.workers.prompts("a")) == 1
 
@@ -159,7 +159,7 @@ def test_a_drain_lets_the_agent_try_in_the_end(scene: Scene, monkeypatch: pytest
     scene.waits()
     scene.workers.step()
     scene.waits()
-    assert link_of(scene.store, scene.store.task("a")).waiting_for in FROM_PEOPLE
+    assert link_of(scene.store.code_change("a")).waiting_for in FROM_PEOPLE
     scene.workers.sections["drains"] = True
     assert "line too long" in scene.round()
 

@@ -9,16 +9,18 @@ from contextlib import closing, suppress
 
 import pytest
 
+from tessera.changes.change import Phase
+from tessera.changes.lookups import all_changes
+from tessera.landing.dependencies import task_status
 from tessera.repository.checks.checker import Checker
 from tessera.repository.forges.model import ForgeUnavailable
 from tessera.team.agents.committing import results
-from tessera.team.supervisor import report
 from tests.repository.forges.fixtures import *  # noqa: F403
 from tests.repository.forges.proxy import LossyProxy
 from tests.support.long_runs import cases
 from tests.support.team.forge_workers import ForgeWorkers
 from tests.support.team.project import Project
-from tests.support.team.shell_workers import QUEUE, QUEUES
+from tests.support.team.shell_workers import QUEUE
 
 LABEL = "agents"
 ISSUES = (1, 2)
@@ -69,13 +71,11 @@ class History(ForgeWorkers):
     def _work(self, agents, landing):
         super()._work({"command": AGENT.format(prompts=self.prompt_file)}, landing)
 
-    def _make_due(self, queue):
+    def _make_due(self, phase):
         """Also end long delays, so that a lost response does not stall the history."""
-        if queue == QUEUE or self.proxy.dropped:
-            self.store.edit_tasks(
-                [task.task_id for task in self.store.tasks(queue, "ready").tasks], delay_seconds=0
-            )
-        return super()._make_due(queue)
+        if phase is Phase.WORKING or self.proxy.dropped:
+            self.store.edit_tasks([task.task_id for task in self._ready(phase)], delay_seconds=0)
+        return super()._make_due(phase)
 
     def _after_request(self, request):
         """Whenever Tessera has written to a pull request, check the invariants."""
@@ -89,8 +89,8 @@ class History(ForgeWorkers):
 
     def status_of(self, number):
         """Return the status of an issue's latest task, or None."""
-        tasks = report.tasks_of(self.store, QUEUE)
-        own = [task for task in tasks if re.search(rf"-issue-{number}\b", task.task_ids[0])]
+        tasks = task_status.of_queue(self.store, QUEUE, with_replaced=True)
+        own = [task for task in tasks if re.search(rf"-issue-{number}\b", task.change_id)]
         return own[-1].status if own else None
 
     def unread(self):
@@ -226,15 +226,15 @@ class History(ForgeWorkers):
             assert len(states) < 40, "the team does not settle"
             self.step()
             self.proxy.dropped.clear()
-            tasks = [(task.task_id, task.state) for queue in QUEUES for task in self.store.tasks(queue).tasks]
+            tasks = [(each.task.task_id, each.task.state, each.change) for each in all_changes(self.store, QUEUE)]
             states.append((tasks, [(pull["state"], pull["head"]["sha"]) for pull in self.team.pulls()]))
         assert max(self.open_counts().values(), default=0) <= 1
 
     def verify(self):
         """Assert that the store agrees with the forge, and that Tessera merged only what was checked."""
         team = self.team
-        tasks = report.tasks_of(self.store, QUEUE)
-        statuses = {task.task_ids[0]: task.status for task in tasks}
+        tasks = task_status.of_queue(self.store, QUEUE, with_replaced=True)
+        statuses = {task.change_id: task.status for task in tasks}
         team.fetch()
         for pull in (each for each in team.pulls() if each["number"] not in self.foreign):
             expected = {"open": ("waiting",), "closed": ("failed", "rejected", "cancelled", "replaced")}[

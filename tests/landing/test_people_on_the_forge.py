@@ -8,6 +8,7 @@ from tessera.landing.provenance.verification import verify
 from tests.landing.pull_request_actions import accept, head, merge_with_own_message, workers  # noqa: F401
 from tests.repository.forges.fixtures import *  # noqa: F403
 from tests.support.team.forge_workers import ForgeWorkers
+from tests.support.team.shell_workers import QUEUE, QUEUES
 
 # ruff: noqa: F811
 
@@ -48,11 +49,49 @@ def test_reopening_a_cancelled_round_keeps_its_feedback(project, workers):
     number = workers.reach("a", "CI")["number"]
     workers.team.comment(number, "Make it two.")
     workers.reach("a", "the agent", agents=False)
-    project.store.cancel("again1:a", "Not needed.")
+    project.store.cancel("a", "Not needed.")
     assert workers.reach("a", "failed")["state"] == "closed"
     workers.team.reopen(number)
     assert workers.reach("a", "CI", rounds=2)["state"] == "open"
     assert "Make it two." in workers.prompts("a")[1]
+
+
+def test_a_pull_request_that_is_reopened_and_closed_again_stays_closed(project, workers):
+    workers.task("a", "echo 1 > a")
+    number = workers.reach("a", "CI")["number"]
+    project.store.cancel("a", "Not needed.")
+    workers.reach("a", "failed")
+    workers.team.reopen(number)
+    workers.poll()
+    workers.team.close(number)
+    assert workers.reach("a", "failed", rounds=1)["state"] == "closed"
+    assert project.store.code_change("a").change.ending == "rejected"
+
+
+def test_merging_the_pull_request_of_a_failed_round_lands_it_without_an_agent(project, unprotected):
+    workers = unprotected
+    project.store.define_queue(QUEUE, max_attempts=1)
+    workers.task("a", "echo 1 > a", "exit 1")
+    number = workers.reach("a", "CI")["number"]
+    workers.team.comment(number, "Make it two.")
+    assert workers.reach("a", "failed", rounds=2)["state"] == "open"
+    merge_with_own_message(workers.team, number)
+    pull = workers.reach("a", "landed", rounds=2)
+    outcome = workers.outcome("a")
+    assert (outcome["landed"], "left_out" in outcome) == (pull["merge_commit_sha"], False)
+    assert verify(project.path, outcome["landed"]).ok
+
+
+def test_a_poller_without_an_admin_key_says_how_to_continue(project, workers):
+    key = project.store.issue_key(name="lander", queues=list(QUEUES), effect_classes=["read"]).key
+    workers.lander_store = project.store.as_key(key)
+    workers.task("a", "echo 1 > a")
+    number = workers.reach("a", "CI")["number"]
+    workers.team.close(number)
+    workers.reach("a", "failed")
+    workers.team.reopen(number)
+    workers.step()
+    assert workers.messages[-1].endswith("only an admin key can retry its task: tessera retry a")
 
 
 def test_nothing_is_merged_without_the_label_and_a_replaced_task_stays_closed(project, unprotected, cli):
@@ -70,10 +109,10 @@ def test_nothing_is_merged_without_the_label_and_a_replaced_task_stays_closed(pr
     team.label(issue, "agents")
     workers.run_until(lambda: len(team.pulls()) == 2)
 
-    assert f"newer task, {task_id}.2" in cli.run("retry", f"land:{task_id}", code=1)
-    project.store.requeue_tasks([f"land:{task_id}"])
+    assert f"newer task, {task_id}.2" in cli.run("retry", task_id, code=1)
+    project.store.requeue_tasks([task_id])
     workers.reach(task_id, "failed")
-    assert "replaced" in workers.outcome(task_id)["why"]
+    assert "replaced" in project.store.code_change(task_id).task.cancel_reason
     team.reopen(first["number"])
     workers.step()
     assert [pull["state"] for pull in team.pulls()] == ["closed", "open"]

@@ -14,6 +14,7 @@ import pytest
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
+from tessera.landing.dependencies import task_status
 from tessera.landing.lifecycle.origin import ORIGIN
 from tessera.landing.provenance.verification import verify
 from tessera.landing.pull_requests import texts
@@ -21,7 +22,7 @@ from tessera.landing.pull_requests.branch import Branches
 from tessera.repository import config
 from tessera.repository.git.command import GitKilled
 from tessera.repository.git.repository import Repository
-from tessera.team.supervisor import cleanup, report
+from tessera.team.supervisor import cleanup
 from tessera.team.supervisor.idle import Drain
 from tests.landing.pull_request_actions import accept, head, merge_with_own_message, workers  # noqa: F401
 from tests.repository.forges.fixtures import *  # noqa: F403
@@ -68,7 +69,7 @@ def test_a_pull_request_whose_changes_are_undone_needs_acceptance(
     assert not workers.prompts("b")
     cli.run("accept", "a")
     workers.run_until(lambda: workers.team.pull(pull["number"])["state"] == "closed")
-    assert report.tasks_of(project.store, QUEUE)[0].status == "finished without changes"
+    assert task_status.of_queue(project.store, QUEUE)[0].status == "finished without changes"
 
 
 def test_a_pull_request_that_loses_its_code_needs_acceptance(
@@ -135,7 +136,7 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     team.push(branch, {"meanwhile": "text"})
     workers.reach("a", "CI", rounds=3)
     checkout = Repository(project.path, real_runtime()).checkout
-    tasks = report.tasks_of(store, QUEUE)
+    tasks = task_status.of_queue(store, QUEUE)
     assert [line for line in cleanup.report_leftovers(checkout, "main", tasks) if "not merged" in line] == [
         f"not merged: the pull request {pull['html_url']}"
     ]
@@ -161,7 +162,7 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     assert outcome["checked"][0]["tree"] == team.git("rev-parse", "origin/main^{tree}")
     (facts,) = predicates(project, outcome["landed"])
     approved = pull["head"]["sha"]
-    assert (facts["pullRequest"], facts["receipt"]["taskId"]) == (pull["html_url"], "again2:a")
+    assert (facts["pullRequest"], facts["receipt"]["taskId"]) == (pull["html_url"], "a")
     assert facts["approvals"] == [{"by": "maintainer", "via": "forge", "commit": approved}]
     assert facts["ci"] == [{"name": mock.ANY, "result": "passed", "commit": approved}]
     assert "`test ! -e broken` passed on this commit's tree" in cli.run("verify", outcome["landed"])
@@ -224,10 +225,10 @@ def test_a_person_takes_over_and_can_cancel_retry_and_close(
     assert "The test is flaky." in comment["body"]
     assert team.tokens["bot"] not in comment["body"]
 
-    store.cancel("land:again1:a", "Not now.")
+    store.cancel("a", "Not now.")
     workers.step()
     assert team.pull(number)["state"] == "closed"
-    cli.run("retry", "land:again1:a")
+    cli.run("retry", "a")
     (row,) = (line for line in cli.run("status").splitlines() if pull["html_url"] in line)
     assert (row.split()[:2], row.split()[-1]) == ([f"#{number}", "waiting"], "a")
     assert workers.reach("a", "an answer")["state"] == "open"
@@ -237,7 +238,7 @@ def test_a_person_takes_over_and_can_cancel_retry_and_close(
     team.close(number)
     workers.reach("a", "failed", rounds=3)
     assert "timeout" in workers.prompts("a")[2]
-    assert workers.outcome("a")["why"] == f"a person has closed {pull['html_url']} without merging it"
+    assert store.code_change("a").task.cancel_reason == f"a person has closed {pull['html_url']} without merging it"
     assert f"To continue, reopen {pull['html_url']}" in cli.run("retry", "a", code=1)
     assert (len(team.pulls()), len(team.comments(number)), team.files(pull["head"]["ref"])["a"]) == (
         1,
@@ -258,7 +259,7 @@ def test_idle_pull_requests_cost_few_requests_and_no_writes(
     workers.step()
     clock = mock.Mock(wraps=real_runtime())
     clock.now_us.return_value = real_runtime().now_us() + 86_400 * SECOND_US
-    before = store.tasks(QUEUES[1]).tasks
+    before = store.tasks(QUEUE).tasks
     polls = 120 if LONG else 4
     with workers.watcher(clock, poll_seconds=30) as watcher:
         lossy.requests.clear()
@@ -271,12 +272,12 @@ def test_idle_pull_requests_cost_few_requests_and_no_writes(
             assert team.server.used["bot"] - used <= 4 + 5 * size
         team.push("main", {"unrelated": "text"})
         watcher.poll()
-        assert store.tasks(QUEUES[1]).tasks == before
-        assert not store.health().queues[QUEUES[1]].stalled
+        assert store.tasks(QUEUE).tasks == before
+        assert not store.health().queues[QUEUE].stalled
         team.finish_ci(pulls[0]["head"]["sha"])
         clock.now_us.return_value += 900 * SECOND_US
         watcher.poll()
-    assert [task.task_id for task in store.tasks(QUEUES[1]).tasks if not task.not_before] == ["land:t0"]
+    assert [task.task_id for task in store.tasks(QUEUE).tasks if not task.not_before] == ["t0"]
 
 
 def test_work_that_comes_after_a_merge_is_kept(project: Project, workers: ForgeWorkers) -> None:
@@ -503,7 +504,7 @@ def test_a_pull_request_does_not_restore_what_a_force_push_has_removed(project, 
     for command in workers.problem().partition("run: ")[2].splitlines()[0].split(" && "):
         project.git("-C", "../clean", *command.split()[1:])
     accept(workers, pull)
-    project.store.edit_tasks(["land:a"], delay_seconds=0)
+    project.store.edit_tasks(["a"], delay_seconds=0)
     workers.reach("a", "landed")
     assert {"a", "staff.csv"} & set(team.files("main")) == {"a"}
 
@@ -610,17 +611,17 @@ def test_an_open_pull_request_needs_the_review_that_was_configured_later(
     workers.task("a", "echo 1 > a")
     pull = workers.reach("a", "CI")
     accept(workers, pull)
-    store.cancel("land:a", "Not now.")
+    store.cancel("a", "Not now.")
     reviewer = Reviewer(workers, tmp_path, APPROVE, person=True)
     workers.rules = {"merge": True}
-    cli.run("retry", "land:a")
+    cli.run("retry", "a")
     workers.step()
     assert (workers.status("a"), team.pull(pull["number"])["state"]) == ("an answer", "open")
     team.comment(pull["number"], "LGTM")
     workers.step()
-    idle = store.tasks(QUEUES[1]).tasks
+    idle = store.tasks(QUEUE).tasks
     workers.step()
-    assert (store.tasks(QUEUES[1]).tasks, len(store.questions().questions)) == (idle, 1)
+    assert (store.tasks(QUEUE).tasks, len(store.questions().questions)) == (idle, 1)
 
     if ending in ("approve", "reject"):
         cli.run("review", ending, "a")
@@ -664,15 +665,30 @@ def test_missing_ci_is_reported_early(
         assert "No job has started. If the repository has no CI, set ci = false" in " ".join(text.split())
 
 
-def test_a_merged_task_is_redone_in_a_new_pull_request(workers: ForgeWorkers, cli: InProcess) -> None:
+def test_a_merged_task_is_redone_in_a_new_pull_request(project: Project, workers: ForgeWorkers, cli: InProcess) -> None:
     workers.rules = {"merge": True}
-    workers.task("a", "echo 1 > one", "echo 2 > two")
+    workers.task("a", "echo 1 > one")
     first = workers.reach("a", "CI")
     assert "has a pull request" in cli.run("redo", "a", "Add two.", code=1)
     accept(workers, first)
     workers.run_until(lambda: workers.status("a") == "landed")
     cli.run("redo", "a", "Add two.")
-    assert workers.reach("a", "CI", rounds=2)["number"] != first["number"]
+    follow_up = project.store.code_change("a").change.followed_by
+    workers.scripts(follow_up, "echo 2 > two")
+    assert workers.reach(follow_up, "CI", rounds=1)["number"] != first["number"]
+    assert workers.status("a") == "landed"
+
+
+def test_a_rejected_task_is_redone_in_a_new_pull_request(workers: ForgeWorkers, cli: InProcess) -> None:
+    workers.task("a", "echo 1 > a", "echo 2 > a")
+    first = workers.reach("a", "CI")["number"]
+    workers.team.close(first)
+    workers.reach("a", "failed")
+    cli.run("redo", "a", "Use two.")
+    assert workers.reach("a", "CI", rounds=2)["number"] != first
+    workers.team.reopen(first)
+    workers.step()
+    assert [pull["state"] for pull in workers.team.pulls()] == ["closed", "open"]
 
 
 def test_a_pull_request_on_a_red_branch_needs_an_agreement(project: Project, make_team) -> None:

@@ -5,10 +5,12 @@ from __future__ import annotations
 import dataclasses
 from contextlib import closing
 
+from tessera.changes.change import Work
+from tessera.changes.events import Merged, SentBack, Submitted
+from tessera.changes.stored import Landed
+from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.runtime import real_runtime
 from tessera.landing.issues.source import IssueSource
-from tessera.landing.lifecycle import team_tasks
-from tessera.landing.lifecycle.work import Returned
 from tessera.repository import config
 from tessera.repository.forges.connect import open_forge
 from tessera.repository.worker_spec import WorkerSpec
@@ -26,8 +28,7 @@ class Source:
         self.store = store
         self.messages = []
         self.now_us = real_runtime().now_us()
-        for queue in (QUEUE, team_tasks.queue_for(QUEUE)):
-            store.define_queue(queue, max_attempts=1)
+        store.define_queue(QUEUE, max_attempts=1, coding_agents=True)
         settings = team.settings(url=url or team.url, issues=config.Issues(LABEL))
         self.spec = WorkerSpec("lander", "/", (QUEUE,), forge=settings)
         self.runtime = dataclasses.replace(
@@ -65,28 +66,25 @@ class Source:
         (body,) = (each["body"] for each in self.team.comments(number) if each["user"]["login"] == "bot")
         return body
 
-    def finish(self, number):
-        """Submit the next task as an agent would, with a landing."""
-        lease = self.store.claim(QUEUE, "agent")
-        assert lease.task_id == self.id(number)
-        team_tasks.enqueue_landing(self.store, QUEUE, lease.task_id, "A change", [])
-        self.submit(lease, output={"commit": COMMIT})
+    def claim_landing(self):
+        return self.store.claim(QUEUE, "lander", addresses=[DEFAULT_LANDER], only_addressed=True)
 
-    def land(self, **more):
-        landed = {"landed": COMMIT, "into": "main", "branch": "b", "pushed_to": "origin", **more}
-        self.submit(self.store.claim("tasks.landing", "lander"), output=landed)
-
-    def send_back(self, number, times):
-        """Finish the next task, and send its work back. Return the id of the new round."""
+    def finish(self, number=None):
+        """Submit the next task as an agent would."""
         lease = self.store.claim(QUEUE, "agent")
-        team_tasks.enqueue_landing(self.store, QUEUE, lease.task_id, "A change", [])
-        self.submit(lease, output={"commit": COMMIT})
-        returned = Returned(
-            commit=COMMIT, branch="b", why="CI has failed.", times=times, task=self.id(number)
-        )
-        again = team_tasks.send_back(self.store, self.store.task(lease.task_id), returned, "A change", [])
-        self.land(landed=None, sent_back_as=again, why=returned.why)
-        return again
+        assert number is None or lease.task_id == self.id(number)
+        self.report(lease, Submitted(Work("b", COMMIT), lands=True), output={"commit": COMMIT})
+
+    def land(self, lease=None):
+        self.report(lease or self.claim_landing(), Merged(Landed(COMMIT, "main", "b", pushed_to="origin")))
+
+    def send_back(self, number):
+        """Finish the next task, and send its work back."""
+        self.finish(number)
+        self.report(self.claim_landing(), SentBack("CI has failed."))
+
+    def report(self, lease, event, output=None):
+        self.store.advance_code_change(lease.task_id, event, fencing_token=lease.fencing_token, output=output)
 
     def submit(self, lease, output=None, **result):
         self.store.submit(lease.task_id, lease.fencing_token, output, f"key:{lease.task_id}", **result)

@@ -38,8 +38,8 @@ class Thread(Source):
         self.restart()
         return self.last_post()
 
-    def park(self, question, schema=None, queue=QUEUE, **meaning):
-        lease = self.store.claim(queue, "agent")
+    def park(self, question, schema=None, is_landing=False, **meaning):
+        lease = self.claim_landing() if is_landing else self.store.claim(QUEUE, "agent")
         self.store.park(lease.task_id, lease.fencing_token, question, input_schema=schema, **meaning)
         return lease.task_id
 

@@ -48,7 +48,7 @@ def test_no_reply_gives_an_approval(thread, store):
         thread.park("May the agent spend 5 USD more on private?", ANSWER_SCHEMA, purpose="budget")
     )
     thread.finish(thread.number)
-    assert is_refused(thread.park("May it land despite private findings?", ANSWER_SCHEMA, "tasks.landing"))
+    assert is_refused(thread.park("May it land despite private findings?", ANSWER_SCHEMA, is_landing=True))
 
 
 def test_a_failure_is_explained_and_can_be_retried_with_advice(thread, store):
@@ -70,7 +70,7 @@ def test_a_task_without_changes_is_explained_and_accepted(thread):
     thread.finish(thread.number)
     meaning = {"purpose": "acceptance", "subject": {"task": thread.id(thread.number)}}
     landing = thread.park(
-        "It changed nothing. The parser exists.", acceptance.ANSWER_SCHEMA, "tasks.landing", **meaning
+        "It changed nothing. The parser exists.", acceptance.ANSWER_SCHEMA, is_landing=True, **meaning
     )
     assert "The parser exists." in thread.last_post()
     thread.reply("accept")

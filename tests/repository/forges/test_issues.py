@@ -11,6 +11,8 @@ import pytest
 
 import tessera
 from tessera.changes import acceptance
+from tessera.changes.change import Ending
+from tessera.changes.events import Redirected, Submitted
 from tessera.changes.problems import Kind, kind_of
 from tessera.core.errors import Forbidden
 from tessera.core.needs import ANSWER_SCHEMA
@@ -19,7 +21,7 @@ from tessera.landing import poller
 from tessera.landing.dependencies import blocked
 from tessera.landing.issues import issue_tasks, source
 from tessera.landing.issues.source import IssueSource
-from tessera.landing.lifecycle import resolution, team_tasks
+from tessera.landing.lifecycle import origin
 from tessera.landing.pull_requests import texts
 from tessera.repository import config
 from tessera.repository.forges.connect import open_forge
@@ -98,7 +100,8 @@ def test_withdrawing_an_issue_cancels_its_task_and_returning_it_starts_a_new_one
     team.unlabel(queued, LABEL)
     issues.restart()
     issues.settle()
-    assert store.task(f"land:{issues.id(landing)}").state == issues.task(queued).state == "cancelled"
+    assert issues.task(landing).state == issues.task(queued).state == "cancelled"
+    assert store.code_change(issues.id(landing)).change.ending is Ending.WITHDRAWN
     assert "was closed" in issues.status(landing)
     assert "lost its label" in issues.status(queued)
     assert closing_summary(store) == ["tasks: 2 cancelled"]
@@ -116,8 +119,8 @@ def test_withdrawing_an_issue_cancels_its_task_and_returning_it_starts_a_new_one
     assert closing_summary(store) == ["tasks: 2 cancelled"]  # without the task that was replaced
 
     world.pass_seconds(1)
-    store.requeue_tasks([f"land:{issues.id(landing)}"])
-    issues.submit(store.claim("tasks.landing", "lander"), ok=False, error="it broke")
+    store.requeue_tasks([issues.id(landing)])
+    issues.submit(issues.claim_landing(), ok=False, error="it broke")
     assert closing_summary(store)[-1] == "tasks: 1 failed, 1 cancelled"
 
     failing = team.open_issue("Three", label=LABEL)
@@ -174,35 +177,51 @@ def test_a_task_that_retention_removed_does_not_run_again(issues, store, world):
     assert issues.task_ids() == ["newest", issues.id(number, ".2")]
 
 
-@pytest.mark.usefixtures("old_retention")
-def test_a_later_round_is_cancelled_although_retention_has_removed_the_first(issues, store, world):
+def test_a_later_round_outlasts_retention_and_is_cancelled_with_its_issue(issues, store, world):
     number = issues.team.open_issue("One", label=LABEL)
     issues.settle()
-    again = issues.send_back(number, times=1)
+    issues.send_back(number)
+    store.enqueue(queue=QUEUE, kind="task", brief={}, task_id="dependent", depends_on=[issues.id(number)])
     store.set_retention("tasks", QUEUE, 1)
     world.pass_seconds(2 * 86_400)
     store.remove_expired()
-    assert issues.task_ids() == [again]
+    assert (issues.task(number).state, store.task("dependent").wait_reason) == ("ready", "dependencies")
     issues.team.close(number)
     issues.settle()
-    assert store.task(again).state == "cancelled"
+    assert issues.task(number).state == "cancelled"
     issues.team.reopen(number)
     issues.restart()
     issues.settle()
     assert issues.task(number, ".2").state == "ready"
 
 
-@pytest.mark.usefixtures("old_retention")
-def test_a_dependent_keeps_waiting_when_retention_removes_a_round(issues, store, world):
+def test_tasks_without_a_stored_generation_are_found_and_a_copy_is_not(issues, store):
+    number = issues.team.open_issue("One", label=LABEL)
+    old_origin = {"repository": issues.team.repository, "number": number, "url": ""}
+    for task_id in (issues.id(number), issues.id(number, ".2"), "copy"):
+        store.enqueue(queue=QUEUE, kind="task", brief={"do": "One", origin.ORIGIN: old_origin}, task_id=task_id)
+    issues.settle()
+    assert [task.state for task in store.tasks(QUEUE).tasks] == ["cancelled", "ready", "ready"]
+    assert store.code_change(issues.id(number)).change.ending is Ending.REPLACED
+    assert issues.id(number, ".2") in issues.status(number)
+    replacements = [origin.replacement_of(store, task_id) for task_id in issues.task_ids()]
+    assert replacements == [issues.id(number, ".2"), None, None]
+
+
+def test_an_issue_shows_the_follow_up_of_its_task(issues, store, world):
     number = issues.team.open_issue("One", label=LABEL)
     issues.settle()
-    rounds = [issues.send_back(number, times) for times in (1, 2)]
-    store.enqueue(queue=QUEUE, kind="task", brief={}, task_id="dependent", depends_on=[issues.id(number)])
-    store.set_retention("tasks", QUEUE, 1)
-    world.pass_seconds(2 * 86_400)
-    store.remove_expired()
-    assert issues.task_ids() == [issues.id(number), rounds[1], "dependent"]
-    assert resolution.resolve(store, issues.id(number)).state is resolution.State.UNFINISHED
+    issues.finish(number)
+    issues.land()
+    issues.settle()
+    issues.settle()
+    world.pass_seconds(1)
+    follow_up = store.advance_code_change(issues.id(number), Redirected("Also TSV.")).task_id
+    issues.settle()
+    assert (store.task(follow_up).state, "Landed" in issues.status(number)) == ("ready", False)
+    issues.report(store.claim(QUEUE, "agent"), Submitted(None, lands=False), output={})
+    issues.settle()
+    assert f"Landed in `main` as {COMMIT}." in issues.status(number)
 
 
 def test_a_dependent_waits_until_an_issue_without_changes_is_closed(issues, store):
@@ -210,7 +229,7 @@ def test_a_dependent_waits_until_an_issue_without_changes_is_closed(issues, stor
     second = issues.team.open_issue("Two", f"Depends on #{first}", label=LABEL)
     issues.settle()
     issues.finish(first)
-    lease = store.claim("tasks.landing", "lander")
+    lease = issues.claim_landing()
     store.park(
         lease.task_id,
         lease.fencing_token,
@@ -224,7 +243,7 @@ def test_a_dependent_waits_until_an_issue_without_changes_is_closed(issues, stor
     assert f"Waiting for #{first}" in issues.status(second)
     issues.team.edit_issue(first, state="closed")
     issues.settle()
-    assert resolution.resolve(store, issues.id(first)).state is resolution.State.FAILED
+    assert issues.task(first).state == "cancelled"
     lease = store.claim(QUEUE, "agent")
     store.park(
         lease.task_id,
@@ -248,11 +267,11 @@ def test_an_issue_that_is_reopened_after_its_merge_gets_a_new_task(issues, store
     team.protect(admins=False)
     team.merge(pull)
     team.reopen(number)
-    lease = store.claim("tasks.landing", "lander")
+    lease = issues.claim_landing()
     url = team.pull(pull)["html_url"]
     state = {"pull_request": {"record": {"branch": "fix", "number": pull, "url": url}}}
     store.heartbeat(lease.task_id, lease.fencing_token, checkpoint=state)
-    issues.submit(lease, output=dict(landed=COMMIT, into="main", branch="b", pushed_to="origin"))
+    issues.land(lease)
     issues.restart()
     issues.settle()
     assert team.issue(number)["state"] == "open"
@@ -266,13 +285,12 @@ def test_an_issue_is_closed_when_subtasks_have_done_all_its_work(issues, store):
     team.close(number)
     team.reopen(number)  # before the work has landed
     lease = store.claim(QUEUE, "agent")
-    (child,) = store.split(lease.task_id, lease.fencing_token, [{"brief": {}}])
-    team_tasks.enqueue_landing(store, QUEUE, child, "A part", [])
-    issues.submit(store.claim(QUEUE, "agent"), output={"commit": COMMIT})
-    issues.submit(store.claim(QUEUE, "agent"), output={})
+    store.split(lease.task_id, lease.fencing_token, [{"brief": {}}])
+    issues.finish()
+    issues.land()
     issues.settle()
     assert team.issue(number)["state"] == "open"
-    issues.land()
+    issues.report(store.claim(QUEUE, "agent"), Submitted(None, lands=False), output={})
     issues.settle()
     assert "Landed in `main`" in issues.status(number)
     assert team.issue(number)["state"] == "closed"
@@ -321,8 +339,7 @@ def test_one_lander_polls_and_another_takes_over(github_team, tmp_path, monkeypa
         )
 
     with tessera.open(tmp_path / "store.db") as store, ExitStack() as first:
-        for queue in (QUEUE, "tasks.landing"):
-            store.define_queue(queue)
+        store.define_queue(QUEUE, coding_agents=True)
         offers = []
         enqueue = store.enqueue
         monkeypatch.setattr(store, "enqueue", lambda *task, **more: offers.append(enqueue(*task, **more)))
@@ -460,8 +477,7 @@ def test_the_poller_asks_before_it_cancels_many_tasks_and_reports_a_rejected_tok
 
             return until(found, text or "the question to be withdrawn")
 
-        for queue in (QUEUE, "tasks.landing"):
-            store.define_queue(queue)
+        store.define_queue(QUEUE, coding_agents=True)
         with poller.running(forge, store, WorkerSpec("a", "/", (QUEUE,), forge=settings), print, runtime):
             until(lambda: store.backlog(QUEUE).ready == len(numbers), "the tasks")
             team.rename_label(LABEL, "ai/agents")

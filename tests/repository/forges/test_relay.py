@@ -20,8 +20,8 @@ def messages(thread, task_id=None):
     """Poll after a restart, and return the last line of each message from the issue."""
     thread.restart()
     thread.settle()
-    task = thread.store.task(task_id or thread.id(thread.number), follow=True)
-    return [note.text.splitlines()[-1] for note in issue_messages.received(thread.store, task)]
+    found = thread.store.code_change(task_id or thread.id(thread.number))
+    return [note.text.splitlines()[-1] for note in issue_messages.received(thread.store, found)]
 
 
 def test_only_new_and_trusted_text_is_sent(thread, store):
@@ -135,7 +135,7 @@ def test_a_comment_that_comes_too_late_is_refused_once(thread, store, ending):
         thread.land()
         thread.team.close(thread.number)
     else:
-        store.cancel(f"land:{thread.id(thread.number)}", "Not now.")
+        store.cancel(thread.id(thread.number), "Not now.")
     assert f"has {ending}" in thread.reply("Use 90")
     messages(thread)
     assert (len(thread.team.comments(thread.number)), len(thread.task_ids())) == (3, 1)

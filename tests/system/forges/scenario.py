@@ -217,9 +217,10 @@ class Scenario:
 
     def _verify_store(self) -> None:
         with tessera.open(str(self.home.project / "tessera.db")) as store:
-            tasks, landings = (store.find_tasks(queue=queue).tasks for queue in ("tasks", "tasks.landing"))
-            assert Counter(work.issue_in(json.dumps(store.task(t.task_id).brief)) for t in tasks) == ROUNDS
-            assert [task.state for task in (*tasks, *landings)] == ["done"] * 2 * sum(ROUNDS.values())
+            changes = [store.code_change(task.task_id) for task in store.find_tasks(queue="tasks").tasks]
+            rounds = [(work.issue_in(json.dumps(each.task.brief)), len(each.rounds)) for each in changes]
+            assert sorted(rounds) == sorted(ROUNDS.items())
+            assert {each.change.ending for each in changes} == {"landed"}
             assert all(question.answered_at for question in store.questions().questions)
             assert store.verify().findings == []
 

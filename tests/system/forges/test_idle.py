@@ -11,6 +11,8 @@ from unittest import mock
 import pytest
 
 import tessera
+from tessera.changes.change import Phase
+from tessera.changes.lookups import all_changes
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
 from tessera.core.timestamps import instant_us
@@ -31,7 +33,6 @@ pytestmark = pytest.mark.slow
 
 PULL_REQUESTS = 20
 QUEUE = "fixes"
-LANDINGS = "fixes.landing"
 
 
 def test_idle_hour(make_team: Callable[..., GitHubTeam], project: Project) -> None:
@@ -75,8 +76,8 @@ def test_idle_hour(make_team: Callable[..., GitHubTeam], project: Project) -> No
         merger = lander.create_worker(spec, store, messages.append, real_runtime(), once=True, forge=forge)
         mirror = Mirror(forge, store, spec, messages.append, clock)
 
-        def run_due(worker: Worker, queue: str) -> None:
-            for task in store.tasks(queue, "ready").tasks:
+        def run_due(worker: Worker, phase: Phase) -> None:
+            for task in [each.task for each in all_changes(store, QUEUE, phase=phase, unfinished=True)]:
                 if not task.not_before or instant_us(task.not_before) <= clock.now_us():
                     worker.run_once()
 
@@ -84,8 +85,8 @@ def test_idle_hour(make_team: Callable[..., GitHubTeam], project: Project) -> No
             for _ in range(round(seconds / settings.poll_seconds)):
                 skip(settings.poll_seconds)
                 mirror.poll(lambda _: False)
-                run_due(author, QUEUE)
-                run_due(merger, LANDINGS)
+                run_due(author, Phase.WORKING)
+                run_due(merger, Phase.LANDING)
 
         run_for(60)
         for pull in team.pulls():
@@ -104,4 +105,4 @@ def test_idle_hour(make_team: Callable[..., GitHubTeam], project: Project) -> No
         last = team.pulls()[-1]["number"]
         team.review(last, "changes_requested", "Add more.")
         run_for(settings.poll_seconds)
-        assert len(store.tasks(QUEUE).tasks) == PULL_REQUESTS + 1  # Tessera still reacts within one poll
+        assert sum(each.change.round for each in all_changes(store, QUEUE)) == 1  # it reacts within one poll

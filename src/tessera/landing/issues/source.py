@@ -195,7 +195,8 @@ class IssueSource:
             self._follow(issue, task)
         is_ignored = cached.is_edit_ignored and not task.has_ended
         current = task.current
-        state = (current.status, current.task, current.change.phase, final is None, is_ignored)
+        last = current.task
+        state = (current.status, last.task_id, last.state, last.updated_at, final is None, is_ignored)
         cached.may_have_landed = False
         if cached.described != state:
             status = status_comment.describe(self._store, task)
@@ -208,7 +209,7 @@ class IssueSource:
             else:
                 self._forge.close_issue(number)
             self._is_in_sync = False
-        if current.blockage and current.blockage.question.task_id == current.task.task_id:
+        if current.blockage and current.blockage.question.task_id == last.task_id:
             self._start_if_unblocked(number, current.blockage)
 
     def _follow(self, issue: Issue, task: IssueTask) -> None:
