@@ -13,9 +13,13 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
+from tessera.changes.change import Ending, Phase, Work
+from tessera.changes.events import Submitted
+from tessera.changes.lookups import all_changes
 from tessera.core.runtime import real_runtime
 from tessera.landing.merging import turns
 from tessera.landing.provenance import archive
+from tessera.queue.models import TaskView
 from tessera.repository import blockers
 from tessera.repository.config import Landing, Provenance, Sandbox, Workspace
 from tessera.repository.worker_spec import WorkerSpec
@@ -24,7 +28,6 @@ from tests.support.team.project import LANDING, NO_SANDBOX, Project
 from tests.system.agents.waiting import until
 
 QUEUE = "fixes"
-LANDINGS = "fixes.landing"
 
 
 def finish(
@@ -33,7 +36,7 @@ def finish(
     base: str = "main",
     briefs: Mapping[str, Any] | None = None,
 ) -> None:
-    """Complete one task per branch, as a worker would. `branches` maps task ids to their files."""
+    """Submit one task per branch, as an agent's worker would. `branches` maps task ids to their files."""
     base = project.git("rev-parse", base)
     stream = b""
     for name, files in branches.items():
@@ -46,22 +49,29 @@ def finish(
     subprocess.run(command, input=stream, cwd=project.path, env=project.env, check=True)
     commits = project.git("rev-parse", *(f"tessera/{name}/1" for name in branches)).split()
     store = project.store
-    store.define_queue(LANDINGS)
+    store.define_queue(QUEUE, coding_agents=True)
     for (name, files), commit in zip(branches.items(), commits, strict=True):
         brief = briefs[name] if briefs else {}
         store.enqueue(queue=QUEUE, kind="code", brief=brief, task_id=name, title=f"Do {name}", priority=1)
         lease = store.claim(QUEUE, "agent")
         assert lease.task_id == name
-        store.enqueue(
-            queue=LANDINGS,
-            kind="land",
-            brief={"task": name, "alone": []},
-            task_id=f"land:{name}",
-            depends_on=[name],
-            title=f"Land: Do {name}",
+        work = Work(f"tessera/{name}/1", commit, base)
+        output = {
+            "answer": "Done.",
+            "branch": work.branch,
+            "commit": commit,
+            "base": base,
+            "files": list(files),
+        }
+        store.advance_code_change(
+            name, Submitted(work, lands=True), fencing_token=lease.fencing_token, output=output
         )
-        work = {"branch": f"tessera/{name}/1", "commit": commit, "base": base, "files": list(files)}
-        store.submit(name, lease.fencing_token, {"answer": "Done.", **work}, name)
+
+
+def landing_tasks(project: Project, state: str) -> list[TaskView]:
+    """Return the tasks in this state whose branches wait for the lander, or are held by it."""
+    found = all_changes(project.store, QUEUE, phase=Phase.LANDING, unfinished=True)
+    return [each.task for each in found if each.task.state == state]
 
 
 def independent(count: int) -> dict[str, dict[str, str]]:
@@ -89,10 +99,10 @@ def lander(
 
     def expects_more(_: turns.Turns, count: int) -> bool:
         """Make a batch wait for exactly the branches that are ready, however long their claims take."""
-        ready = project.store.tasks(LANDINGS, "ready").tasks
-        leased = project.store.find_tasks(queue=LANDINGS, state="leased").tasks
-        due = [task for task in ready if not task.not_before and not is_stopping]
-        return len(due) + sum(task.worker == spec.name for task in leased) > count
+        found = all_changes(project.store, QUEUE, phase=Phase.LANDING, unfinished=True)
+        tasks = [each.task for each in found]
+        due = [task for task in tasks if task.state == "ready" and not task.not_before and not is_stopping]
+        return len(due) + sum(task.state == "leased" and task.worker == spec.name for task in tasks) > count
 
     is_stopping = False
     with (
@@ -111,38 +121,59 @@ def lander(
 
 
 def land(project: Project, **settings: Any) -> str:
-    """Run a lander until every landing has ended, is parked, or is blocked. Return the lander's messages."""
+    """Run a lander until every branch has left it, is parked, or is blocked. Return the lander's messages."""
     store = project.store
-    waiting = [store.task(task.task_id) for task in store.find_tasks(queue=LANDINGS, state="ready").tasks]
+    waiting = landing_tasks(project, "ready")
     attempts = {task.task_id: task.attempts for task in waiting}
     if delayed := [task.task_id for task in waiting if task.not_before]:
         store.edit_tasks(delayed, delay_seconds=0)
 
     def is_idle() -> bool:
-        before = store.counts().queues[LANDINGS]
-        if before.leased:
-            return False
-        blocked = [store.task(question.task_id) for question in blockers.open_questions(store, LANDINGS)]
-        retried = [task for task in blocked if task.attempts > attempts.get(task.task_id, 0)]
-        return before.ready == sum(task.state == "ready" for task in retried)
+        found = all_changes(store, QUEUE, phase=Phase.LANDING, unfinished=True)
+        active = [each.task for each in found if each.task.state in ("ready", "leased")]
+        blocked = {question.task_id for question in blockers.open_questions(store, QUEUE)}
+        return all(
+            task.state == "ready"
+            and task.task_id in blocked
+            and task.attempts > attempts.get(task.task_id, 0)
+            for task in active
+        )
 
     with lander(project, **settings) as messages:
         until(is_idle, "the lander to finish")
     return "\n".join(messages)
 
 
-def outcome(project: Project, name: str) -> dict[str, Any]:
-    """Return the output of a task's landing, which must have succeeded in its first counted attempt."""
-    (output,) = project.outputs(f"land:{name}")
+def outcome(project: Project, name: str, number: int = 0) -> dict[str, Any]:
+    """Return what the lander has made of a change's round `number`, or {} if that is still open.
+
+    That is the task's result if it was delivered. Otherwise it has `why`, and `sent_back` or `rejected`.
+    """
+    found = project.store.code_change(name)
+    if found.change.round > number:
+        (why,) = (each.why for each in found.rounds if each.number == number)
+        return {"landed": None, "sent_back": True, "why": why}
+    if found.change.round < number or not found.has_ended:
+        return {}
+    if found.change.ending is Ending.REJECTED:
+        return {"landed": None, "rejected": True, "why": found.task.cancel_reason}
+    output = project.outputs(found.task.task_id)[-1]
+    assert isinstance(output, dict), output
+    return output
+
+
+def submitted(project: Project, name: str, number: int = 0) -> dict[str, Any]:
+    """Return the agent's output in a change's round `number`."""
+    (output,) = (each.output for each in project.store.code_change(name).rounds if each.number == number)
     assert isinstance(output, dict), output
     return output
 
 
 def problem(project: Project, name: str) -> str:
     """Return the open question of a blocked landing, after checking that no failure was counted."""
-    task = project.store.task(f"land:{name}")
+    task = project.store.task(name)
     assert (task.state, task.failures) == ("ready", 0)
-    questions = blockers.open_questions(project.store, LANDINGS)
+    questions = blockers.open_questions(project.store, QUEUE)
     (question,) = (question for question in questions if question.task_id == task.task_id)
     return question.question
 

@@ -11,6 +11,8 @@ from unittest import mock
 
 import msgspec
 
+from tessera.changes.change import Phase
+from tessera.changes.lookups import all_changes
 from tessera.core.runtime import real_runtime
 from tessera.repository import blockers
 from tessera.repository.worker_spec import WorkerSpec
@@ -24,7 +26,7 @@ from tests.support.team.project import LANDING, NO_SANDBOX, Project
 QUEUE = "fixes"
 QUEUES = (QUEUE, "fixes.landing")
 ATTEMPTS_MAX = 30
-# Saves the prompt, and runs the task's next script. A task that was sent back has the id `againN:TASK`.
+# Saves the prompt, and runs the task's next script. A workflow's repair has the id `againN:TASK`.
 _AGENT = """\
 task=${0%/*}/${TESSERA_TASK_ID##*:} run=0
 while [ -e "$task/prompt.$run" ]; do run=$((run + 1)); done
@@ -91,7 +93,7 @@ class Workers:
             self._land(landing)
             if self._recall():
                 self._land(landing)
-            if not self._has_claimable(QUEUE):
+            if not self._has_claimable(Phase.WORKING):
                 return "\n".join(self._messages)
 
     def prompts(self, task_id: str) -> list[str]:
@@ -111,7 +113,7 @@ class Workers:
 
     def _recall(self) -> bool:
         """End the delays of landings that wait for another's repair, as a lander that keeps running does."""
-        ready = (task.task_id for task in self._store.find_tasks(queue=QUEUES[1], state="ready").tasks)
+        ready = self._ready(Phase.LANDING)
         if waiting := {
             each for each in ready if "lands_after" in (self._store.handover(each).checkpoint or ())
         }:
@@ -141,7 +143,7 @@ class Workers:
                 spec, self._store, store_env, say, real_runtime(), self._reporter, breaker=None
             ) as worker,
         ):
-            self._run(worker, QUEUE)
+            self._run(worker, Phase.WORKING)
 
     def _land(self, landing: dict[str, Any]) -> None:
         with mock.patch.dict(os.environ, self._project.env, clear=True):
@@ -150,7 +152,7 @@ class Workers:
                 lander.create_worker(
                     spec, self._store, self._messages.append, real_runtime(), self._reporter, True
                 ),
-                QUEUES[1],
+                Phase.LANDING,
             )
 
     def _spec(self, agents: dict[str, Any] | None, landing: dict[str, Any]) -> WorkerSpec:
@@ -161,17 +163,27 @@ class Workers:
             WorkerSpec,
         )
 
-    def _run(self, worker: Worker, queue: str) -> None:
+    def _run(self, worker: Worker, phase: Phase) -> None:
         for _ in range(ATTEMPTS_MAX):
-            if not self._has_claimable(queue):
+            if not self._has_claimable(phase):
                 return
             worker.run_once()
-        raise AssertionError(f"{queue} is not done after {ATTEMPTS_MAX} attempts: {self._messages}")
+        raise AssertionError(f"still {phase} after {ATTEMPTS_MAX} attempts: {self._messages}")
 
-    def _has_claimable(self, queue: str) -> bool:
+    def _has_claimable(self, phase: Phase) -> bool:
         """Return True if a task is ready, unless an attempt during this call has released it."""
-        ready = self._store.find_tasks(queue=queue, state="ready").tasks
-        return any(task.task_id not in self._reporter.released for task in ready)
+        return bool(self._ready(phase) - self._reporter.released)
+
+    def _ready(self, phase: Phase) -> set[str]:
+        """Return the ids of the ready tasks for the agent, or for the lander."""
+        store = self._store
+        own, of_workflows = (
+            {task.task_id for task in store.find_tasks(queue=queue, state="ready").tasks} for queue in QUEUES
+        )
+        landing = {
+            each.task.task_id for each in all_changes(store, QUEUE, phase=Phase.LANDING, unfinished=True)
+        }
+        return (own & landing) | of_workflows if phase is Phase.LANDING else own - landing
 
 
 class Reporter(Log):
