@@ -14,7 +14,7 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.changes.names import helper_queues
 from tessera.core.limits import SECOND_US, WORKER_GONE_SECONDS
-from tessera.core.names import EFFECT_RANK
+from tessera.core.names import EFFECT_RANK, TEAM_QUEUE
 from tessera.core.runtime import Runtime
 from tessera.core.text_tasks import DEFAULT_KIND
 from tessera.queue.rows import QueueRow
@@ -29,6 +29,7 @@ class Destinations(Struct, frozen=True):
 
     kinds: dict[str, str] = {}
     may_create: bool = False
+    may_branch: bool = False  # it may have a branch created for a change in `TEAM_QUEUE`
 
     def __bool__(self) -> bool:
         return bool(self.kinds) or self.may_create
@@ -49,7 +50,8 @@ def destinations(tx: Transaction, runtime: Runtime, caller: Caller, request: Non
         if grants.sees_queue(caller, name) and _has_kind(caller, kind):
             kinds[name] = kind
     has_unused_name = caller.queues is None or not caller.queues <= names
-    return Destinations(kinds, caller.admin and has_unused_name and _has_kind(caller, DEFAULT_KIND))
+    may_create = caller.admin and has_unused_name and _has_kind(caller, DEFAULT_KIND)
+    return Destinations(kinds, may_create, caller.admin and kinds.get(TEAM_QUEUE) == CODING_KIND)
 
 
 def handled_kinds(tx: Transaction, runtime: Runtime, caller: Caller, names: set[str]) -> dict[str, list[str]]:

@@ -25,9 +25,10 @@ from tessera.access.guard import Guarded
 from tessera.access.rows import KeyRow
 from tessera.api.operations import OPERATIONS
 from tessera.api.tessera import Door, Tessera
-from tessera.changes.git_history.reader import Reader
+from tessera.changes.git_history.reader import Reader, reader_near
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, UnsupportedMedia
 from tessera.core.limits import BODY_SECONDS_MAX, WORKER_CHARS_MAX
+from tessera.core.locations import repository_store
 from tessera.core.runtime import Runtime
 from tessera.server.authentication import KeyCache
 from tessera.server.http.request import Pairs, Request
@@ -167,9 +168,10 @@ class PageActions:
     """Gives page handlers access to the store's operations, and to forms and sessions."""
 
     def __init__(
-        self, engine: AsyncEngine, keys: KeyCache, bodies: BodyReader, runtime: Runtime, git: Reader | None
+        self, engine: AsyncEngine, keys: KeyCache, bodies: BodyReader, runtime: Runtime, store: str
     ) -> None:
-        self._git = git  # of the repository in which work lands, if the service can reach it
+        self._git = reader_near(store)  # of the repository in which work lands, if the service can reach it
+        self.repository = repository_store.using(store)  # whose team takes the changes of the team's queue
         self.engine = engine
         self.keys = keys
         self.runtime = runtime

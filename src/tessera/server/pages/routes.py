@@ -18,7 +18,6 @@ from msgspec import Struct
 
 from tessera.access import grants
 from tessera.changes.acceptance import ACCEPT, REFUSE
-from tessera.changes.git_history.reader import reader_near
 from tessera.core.errors import (
     InvalidRequest,
     MethodNotAllowed,
@@ -124,7 +123,7 @@ class Pages:
         user_mail: MailReader | None = None,
         team_stalls: StallReader | None = None,
     ) -> None:
-        actions = self._actions = PageActions(engine, keys, bodies, runtime, reader_near(settings.store))
+        actions = self._actions = PageActions(engine, keys, bodies, runtime, settings.store)
         self._public_status = public_status
         self._has_edge = bool(settings.edge_secret)
         self._sign_in = SignIn(actions, settings.store)

@@ -39,7 +39,7 @@ class OtherLeads:
 
     def overview(self) -> str:
         """Return a line for each of the most relevant tasks, or "" if there are none."""
-        shown = sorted(reversed(self._tasks), key=_has_ended)[:SHOWN_MAX]
+        shown = sorted(self._tasks[::-1], key=_has_ended)[:SHOWN_MAX]
         if not shown:
             return ""
         reports = Reports(self._session)

@@ -76,9 +76,8 @@ class Reports:
         """Describe a task without its result, and without advice for its sender."""
         if task.state in ENDED_STATES:
             found = find_change(self._store, task.task_id)
-            ending = (
-                "was rejected" if found and found.change.ending is Ending.REJECTED else _ENDINGS[task.state]
-            )
+            is_rejected = found is not None and found.change.ending is Ending.REJECTED
+            ending = "was rejected" if is_rejected else _ENDINGS[task.state]
             state = f"{ending} {age(task.since, self._now_us)} ago, and is unread"
         elif task.question_id:
             state = "waits for an answer"

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from tessera.api.untrusted import attributed, quote_note
-from tessera.changes import steering
+from tessera.changes import cancelling, steering
 from tessera.changes.assignments import Assignment
 from tessera.changes.lookups import find_change, newest_change
 from tessera.changes.names import attempt_ids
@@ -271,13 +271,11 @@ class Sender:
     def cancel(self, request: Cancel, held: Held) -> str:
         """Cancel a task, which then needs no reading."""
         task_id = self._unfinished(self._own(request.task_id, held).task_id).task_id
-        self._session.store().cancel(task_id, f"{self._session.name}: {request.reason}")
+        cancelling.cancel(self._session.store(), task_id, f"{self._session.name}: {request.reason}")
         self._list.mark_read([task_id])
         edits = self._session.checkouts.of_unfinished(task_id)
-        branches = change_reports.of_leftovers(
-            new_tasks.merge_of(find_change(self._session.store(), task_id))
-        )
-        return "\n".join(filter(None, [_CANCELLED, edits, branches]))
+        merge = new_tasks.merge_of(find_change(self._session.store(), task_id))
+        return "\n".join(filter(None, [_CANCELLED, edits, change_reports.of_leftovers(merge)]))
 
     def _own(self, task_id: str, held: Held) -> TaskView:
         """Return a task of this sender, or its last follow-up. The job of an exited lead is taken over."""

@@ -82,7 +82,7 @@ class AutoStart:
         if is_barred or records.running() or self._runtime.elapsed_us() < self._retry_at_us:
             return
         with suppress(TesseraError, OSError):
-            if all(task.state == "waiting" for task in unfinished(records, store)):
+            if all(task.wait_reason == "input" for task in unfinished(records, store)):
                 return
             if problem := start_supervisor(records, _terminal() if _terminal else os.environ):
                 self._retry_at_us = self._runtime.elapsed_us() + RETRY_SECONDS * SECOND_US

@@ -130,7 +130,7 @@ def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
     ignored = _ignored_files_in(checkout, directory, request.text, workspace)
     if request.worktree == "read":
         return Started(call=_snapshot(records, consent, settings, ignored, runtime), notice=notice)
-    merge = _describe_change(checkout, directory, settings.landing, request.text, request.place, ignored)
+    merge = describe_change(checkout, directory, settings.landing, request.text, request.place, ignored)
     if merge.is_uncommitted and (snapshot := _snapshot(records, consent, settings, (), runtime).snapshot):
         omitted = tuple(each for each in snapshot.omitted if not each.startswith(f"{FILE} "))
         merge = msgspec.structs.replace(merge, missing=omitted)
@@ -257,7 +257,7 @@ def _error_text(error: Exception) -> str:
 # Preparing a change that a lead delegates
 
 
-def _describe_change(
+def describe_change(
     checkout: Checkout, directory: Path, landing: Landing, text: str, place: Place, ignored: Sequence[str]
 ) -> Merge:
     """Return the options of the change `text` for a lead in `directory` of `checkout`.

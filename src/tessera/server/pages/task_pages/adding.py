@@ -3,22 +3,30 @@
 On a team's queue, the text becomes a coding task. Elsewhere, or if the form names a *recipient* (an agent, a
 program or a worker that must take the task), it becomes an ordinary text task. If the form names a
 function, that is the task's kind, and the text is its JSON input.
+
+A coding task has the default assignment, unless the form asks for the user's review, or for a branch.
 """
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
+from pathlib import Path
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from tessera import models
 from tessera.access.guard import Guarded
+from tessera.changes.assignments import DEFAULT_MERGE, Assignment, Merge, with_assignment
 from tessera.changes.destinations import CODING_KIND, Destinations, handled_kinds
 from tessera.core import text_tasks
 from tessera.core.canonical_json import strict_json
 from tessera.core.documents.exact_numbers import exact_float
 from tessera.core.errors import Forbidden, InvalidRequest
+from tessera.core.locations.repository_store import Repository
+from tessera.core.names import TEAM_QUEUE
 from tessera.core.task_addresses import is_reserved
 from tessera.monitoring.queue_advice import describe_unknown
 from tessera.monitoring.triage.agent_list import PROGRAMS, AgentList
@@ -37,7 +45,7 @@ class AddTask(Handlers):
     async def show(self, request: PageRequest) -> Response:
         """Show the empty form."""
         check_query(request.fields, "queue")
-        await self._destinations(request)
+        allowed = await self._destinations(request)
         agents = (await self._attention.summary(request)).agents
         served = {queue for worker in agents.workers for queue in worker.queues}
         return await self._attention.page(
@@ -46,6 +54,7 @@ class AddTask(Handlers):
             seen=self._actions.runtime.now_us(),
             queue=request.fields.get("queue"),
             recipients=_recipients(agents),
+            has_coding=CODING_KIND in allowed.kinds.values(),
             functions=await self._actions.read(request, _HANDLED_KINDS, served),
         )
 
@@ -65,12 +74,33 @@ class AddTask(Handlers):
             await self._actions.write(request, "define_queue", models.DefineQueue(name=queue))
         elif not recipient and request.form_text("kind"):
             await self._check_handled(request, task.kind, queue)
+        if request.form_text("branch") or request.form_value("review"):
+            task = await self._assigned(request, task, is_coding=kind == task.kind == CODING_KIND)
         added: models.Enqueued = await self._actions.write(request, "enqueue", task)
         self._attention.invalidate(request)
         if task.kind == CODING_KIND:
             board_filter = queue if request.form_value("only") else None
             return redirect(path_of("admin", "team", queue=board_filter, added=added.task_id))
         return redirect(path_of("admin", "tasks", added.task_id, did="added"))
+
+    async def _assigned(
+        self, request: PageRequest, task: models.TaskSpec, *, is_coding: bool
+    ) -> models.TaskSpec:
+        """Return a task with the form's branch and review. This creates the branch."""
+        branch = request.form_text("branch")
+        if not is_coding:
+            field = "branch" if branch else "review"
+            raise InvalidRequest(f"{field}: this applies only to a task in words for any agent of a team")
+        words = request.form_text("text")
+        merge = DEFAULT_MERGE
+        if branch:
+            repository = self._actions.repository
+            if not (repository and request.caller.admin and task.queue == TEAM_QUEUE):
+                raise InvalidRequest(f"branch: this needs the queue {TEAM_QUEUE}, and an admin key")
+            merge = await asyncio.to_thread(_on_branch, repository, words, branch)
+        merge = replace(merge, needs_approval=bool(request.form_value("review")), has_default_review=True)
+        brief = with_assignment({text_tasks.WORDS: words}, Assignment(merge=merge))
+        return replace(task, brief=brief)
 
     async def _check_handled(self, request: PageRequest, kind: str, queue: str) -> None:
         """Refuse a function that none of the queue's running workers has."""
@@ -95,6 +125,20 @@ class AddTask(Handlers):
         if to and not any(recipient in names for names in _recipients(agents).values()):
             raise InvalidRequest(f"no agent or program is called {to}: choose one from the list")
         return recipient
+
+
+def _on_branch(repository: Repository, words: str, branch: str) -> Merge:
+    """Return the options of a change on a branch of its own, as for a lead in the team's checkout."""
+    from tessera.repository.git.checkout import Checkout
+    from tessera.team.setup import agreed_settings
+    from tessera.team.started.records import Place, Records
+    from tessera.team.supervisor.lead_requests import describe_change
+
+    consent, settings, _ = agreed_settings.approved(Records(repository))
+    root = Path(consent.root)
+    return describe_change(
+        Checkout(root), root, settings.landing, words, Place(branch, uncommitted=False), ()
+    )
 
 
 def _recipients(agents: AgentList) -> dict[str, list[str]]:
@@ -150,7 +194,10 @@ def _task(request: PageRequest, queue: str, kind: str, recipient: str | None) ->
     for name in ("needs", "after"):
         if task_ids := request.form_text(name).replace(",", " ").split():
             fields[name] = task_ids
-    submitted = strict_json([*shown, queue, kind, words, recipient, fields.get("needs"), fields.get("after")])
+    options = filter(None, [request.form_text("branch"), request.form_value("review")])
+    submitted = strict_json(
+        [*shown, *options, queue, kind, words, recipient, fields.get("needs"), fields.get("after")]
+    )
     task_id = f"web-{hashlib.sha256(submitted).hexdigest()[:12]}"
     body = strict_json({"queue": queue, "kind": kind, "task_id": task_id, "recipient": recipient, **fields})
     return models.decode(body, models.TaskSpec)

@@ -14,6 +14,7 @@ import asyncio
 from contextlib import suppress
 from typing import Any
 
+from tessera.changes.lookups import coding_queues
 from tessera.changes.names import LIMITS_QUEUE, helper_queues
 from tessera.core.errors import Forbidden, InvalidState, NotFound
 from tessera.core.limits import PAGE_MAX
@@ -43,7 +44,7 @@ async def execute(agent: AgentSession, session: JoinedSession, tool: Tool, argum
                 "which asks them.",
             )
     for queue in await _queues(agent, arguments) - {*session.member.queues}:
-        if queue == TEAM_QUEUE and queue in await asyncio.to_thread(_coding_queues, session.store()):
+        if queue == TEAM_QUEUE and queue in await asyncio.to_thread(coding_queues, session.store()):
             raise Forbidden(f"only started agents work in the queue {queue}", next="Use delegate's worktree.")
         if queue == LIMITS_QUEUE or await asyncio.to_thread(_is_helper_queue, session.store(), queue):
             raise Forbidden(
@@ -91,12 +92,8 @@ async def _is_for_person(agent: AgentSession, question: Question) -> bool:
     return is_for_person(question.purpose, question.subject, is_delegated=bool(sender_of(task.labels)))
 
 
-def _coding_queues(store: Tessera) -> list[str]:
-    return [queue.name for queue in store.queues() if queue.coding_agents]
-
-
 def _is_helper_queue(store: Tessera, queue: str) -> bool:
-    return queue in helper_queues(_coding_queues(store))
+    return queue in helper_queues(coding_queues(store))
 
 
 async def _queues(agent: AgentSession, arguments: dict[str, Any]) -> set[str]:
