@@ -38,7 +38,7 @@ def delivery(found: StoredChange) -> str:
     task = found.task
     saved: dict[str, Any] = found.checkpoint if isinstance(found.checkpoint, dict) else {}
     # The checkpoint shows whether the agent has already finished its part of the current attempt.
-    is_finished = saved.get("finished") and saved.get("failures") == task.failures
+    is_finished = attempt_phase(saved) == "committed" and saved.get("failures") == task.failures
     if is_finished or found.has_ended or found.change.phase is not Phase.WORKING:
         task_id = found.change.change_id
         advice = f'To have the task done again with your comment: tessera retry {task_id} -m "COMMENT"'
@@ -51,6 +51,12 @@ def delivery(found: StoredChange) -> str:
         return "The agent receives it once the task's question is answered: tessera answer"
     running = "now" if saved.get("session") else "when its current run ends, at the latest"
     return f"The agent receives it {running if task.state == 'leased' else 'when the task runs'}."
+
+
+def attempt_phase(checkpoint: Any) -> str | None:
+    """Return the name of the phase in an agent's checkpoint, such as "working", or None if it has none."""
+    phase = checkpoint.get("phase") if isinstance(checkpoint, dict) else None
+    return phase.get("type") if isinstance(phase, dict) else None
 
 
 def has_open_pull_request(found: StoredChange) -> bool:

@@ -32,7 +32,7 @@ from tessera.plans.tasks import JOIN_PREFIX, PlannedTask
 from tessera.queue.models import TaskView
 
 UNSTARTED: Final = ("ready", "waiting")
-_FINAL_RESULT: Final = ("finished", "answer")  # fields of the checkpoint that a team's agent saves
+_FINAL_RESULT: Final = ("finished", "answer")  # fields of an agent's checkpoint until version 0.9
 _WORKED_ON: Final = "\n\nEarlier tasks have worked on these steps. Check what the repository already has:"
 
 
@@ -449,6 +449,8 @@ class _Changes:
         if checkpoint is None:
             return False
         if task.requeued_from is None:
+            return True
+        if steering.attempt_phase(checkpoint) in ("reported", "committed"):
             return True
         if isinstance(checkpoint, dict) and any(checkpoint.get(name) is not None for name in _FINAL_RESULT):
             return True

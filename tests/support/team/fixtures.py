@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from tessera.retention import removal
 from tests.support.team import forking
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.go_cache import compiled_go  # noqa: F401
@@ -25,12 +24,6 @@ def fork_python() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(subprocess, "Popen", forking.Popen)
         yield
-
-
-@pytest.fixture
-def old_retention(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let retention remove the earlier rounds of an unfinished task, as version 0.5 does."""
-    monkeypatch.setattr(removal, "_continued_in_later_round", lambda *_: set())
 
 
 @pytest.fixture

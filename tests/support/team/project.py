@@ -189,6 +189,17 @@ class Project:
         """Return the output of each attempt at a task, or the error if the attempt failed."""
         return [result.output if result.ok else result.error for result in self.store.results(task_id)]
 
+    def round_outputs(self, task_id: str) -> list[Any]:
+        """Return the agent's output in each round of a change that it has finished."""
+        return [each.output for each in self.store.code_change(task_id).rounds if each.output is not None]
+
+    def agent_checkpoint(self, task_id: str) -> Any:
+        """Return the newest checkpoint of a change's agent, whether or not it has finished."""
+        found = self.store.code_change(task_id)
+        archived = [each.agent for each in found.rounds if each.agent is not None]
+        is_with_agent = found.change.phase == "working" and found.checkpoint is not None
+        return found.checkpoint if is_with_agent or not archived else archived[-1]
+
     @property
     def state(self) -> Path:
         """The state directory, which holds the private clone and the worktrees. It must exist already."""

@@ -1,7 +1,13 @@
-"""The saved state of an agent's attempt at a task: its worktree, its session and the outcome it reported.
+"""The saved state of an agent's attempt at a task: its worktree, its session and its phase.
 
-The agent's worker resumes an interrupted attempt from it. The task that merges the branch reads it to learn
-who wrote a change.
+The agent's worker resumes an interrupted attempt from it, and `next_step` says what it does in each phase.
+The merge worker reads it to learn who wrote a change.
+
+    Working ──► Reporting ──► Reported ──► Committed
+      ▲ │                        ▲             │
+      │ └─► Undecided ───────────┘             │ a new message
+      │ └─► Asking, AwaitsFallback             │
+      └────────────────────────────────────────┘
 
 A task *parks* when it stops to wait for a person's answer. Its parks are numbered, and each answer carries
 the number of its park, which shows whether the agent has already received it.
@@ -10,6 +16,7 @@ the number of its park, which shows whether the agent has already received it.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 import msgspec
@@ -25,7 +32,7 @@ if TYPE_CHECKING:
 
 Outcome = Literal["done", "no_change", "need_input", "gave_up"]
 ACCEPT: Final = "accept"  # a person's answer that replaces a missing report
-ALREADY_LANDED: Final = "This work has landed as part of another task."  # an `answer` that no agent wrote
+ALREADY_LANDED: Final = "This work has landed as part of another task."  # an answer that no agent wrote
 
 
 class Report(Struct, frozen=True):
@@ -42,16 +49,94 @@ class Report(Struct, frozen=True):
         return self.outcome in ("done", "no_change")
 
 
-class Finished(msgspec.Struct, frozen=True):
-    """An agent's final message and commit, saved until they are submitted as the task's result."""
+class _Phase(Struct, frozen=True, tag_field="type", tag=str.lower, omit_defaults=True):
+    """The base class of an attempt's phases."""
+
+
+class Working(_Phase, frozen=True):
+    """The agent runs, or is due to."""
+
+
+class Asking(_Phase, frozen=True):
+    """The task is parked until a person allows or refuses a request."""
+
+    request: Request
+
+
+class AwaitsFallback(_Phase, frozen=True):
+    """The agent's account is paused, so a fallback continues in the same worktree."""
+
+
+class Reporting(_Phase, frozen=True):
+    """The agent has reported in a turn that has not ended. That holds while the files are unchanged."""
+
+    report: Report
+
+
+class Undecided(_Phase, frozen=True):
+    """The agent has given no valid report. `report` is the result if a person accepts the work."""
+
+    report: Report
+
+
+class Reported(_Phase, frozen=True):
+    """The agent has finished, and only committing its work remains."""
+
+    answer: str
+    outcome: Outcome = "no_change"  # or "done"; it matters only if the commit changes nothing
+    is_reply: bool = False  # the agent has declined to change anything, so its answer describes no code
+
+
+class Committed(_Phase, frozen=True):
+    """The work is committed, and only submitting it remains."""
 
     answer: str
     commit: str
     message: str = ""
-    outcome: Outcome = "no_change"  # or "done"; it matters only if the commit changes nothing
+    outcome: Outcome = "no_change"
+    is_reply: bool = False
+    removes_files: bool = False  # see `ignored_files.removes_files`
 
 
-class Checkpoint(msgspec.Struct):
+Phase = Working | Asking | AwaitsFallback | Reporting | Undecided | Reported | Committed
+
+
+class Step(Enum):
+    """What the worker does next with an attempt."""
+
+    RUN_AGENT = auto()
+    CONCLUDE = auto()  # act on the saved report
+    COMMIT = auto()
+    SUBMIT = auto()
+
+
+class Facts(Struct, frozen=True):
+    """What may have changed since an attempt entered its phase."""
+
+    has_unread_messages: bool = False  # matters once the work is committed
+    changes: str | None = None  # the digest of the worktree's changes; matters for a saved report
+
+
+def next_step(phase: Phase, facts: Facts) -> Step:
+    """Decide how an attempt continues. An agent that has finished runs again only for a new message."""
+    match phase:
+        case Committed() if not facts.has_unread_messages:
+            return Step.SUBMIT
+        case Reported():
+            return Step.COMMIT
+        case Reporting(report) if report.changes == facts.changes:
+            return Step.CONCLUDE
+    return Step.RUN_AGENT
+
+
+class Query(Struct, frozen=True):
+    """What Tessera asks of an agent, once, before it commits the work. `Mailbox` delivers it."""
+
+    text: str
+    claim: Reported  # the agent's result before that, which its reply does not undo
+
+
+class Checkpoint(Struct):
     """The state needed to resume an attempt at a task, such as its worktree and agent session.
 
     It is saved as JSON in the store, so do not rename its fields.
@@ -62,34 +147,44 @@ class Checkpoint(msgspec.Struct):
     worktree: TaskBranch
     failures: int  # the task's count when the attempt began; after another failure a new attempt begins
     parks: int  # the task's count when the agent was last prompted; later answers are new to the agent
-    asked: Request | None = None  # the permission request for which the task is parked
-    children: int = 0  # how many child tasks' work the worktree started with
+    phase: Phase = Working()
+    # The agent
+    model: str | None = None  # as the program reports it, or else as configured
+    requested_model: str = ""  # see `Assignment.model`
     account: str | None = None
-    finished: Finished | None = None
+    choice: str = ""  # the `Choice.key` of the program and settings in use
+    continues: str = ""  # the session of the task's previous round, until it has received the feedback
+    seconds: float = 0  # how long it has worked on this attempt
+    exit_decides: bool = False  # it cannot report and the gates are off, so no person is asked
+    # What the worktree started with
+    children: int = 0  # the number of subtasks
     other_bases: list[str] = []  # see `Work`
     includes: list[str] = []  # see `Work`
-    model: str | None = None  # as the program reports it, or else as configured
-    choice: str = ""  # the `Choice.key` of the program and settings in use
-    awaits_fallback: bool = False  # the account is paused, so a fallback continues in the same worktree
-    answer: str | None = None  # the agent is done, but a setup problem kept its work from being committed
     rejected: str | None = None  # the commit that a hook or the file size limit rejected
-    continues: str = ""  # the session of the task's previous round, until it has received the feedback
-    outcome: Outcome = "no_change"  # goes with `answer`
-    report: Report | None = None  # from a turn that has not ended; valid while the files are unchanged
-    undecided: Report | None = None  # the result, if a person accepts work that has no valid report
     given_up: list[str] = []  # digests of the changes that the task's attempts gave up on
-    seen: list[str] = []  # the agent's questions whose answers it has been sent
+    # What the agent has been told
+    seen: list[str] = []  # its questions whose answers it has been sent
     sent: list[str] = []  # the messages and instructions that were put into a prompt; see `Mailbox`
-    heard: list[str] = []  # the ids of the messages that count as read by the agent
-    seconds: float = 0  # how long the agent has worked on this attempt
-    exit_decides: bool = False  # the agent cannot report and the gates are off, so no person is asked
+    heard: list[str] = []  # the ids of the messages that count as read
+    query: Query | None = None
+    # For the task's result
     justification: str = ""  # from the agent's latest report
-    request: str = ""  # what Tessera has asked of the agent before it commits the work; see `Mailbox`
-    claimed: str = ""  # its final message before that request
-    warnings: list[str] = []  # for the task's result
-    removes_files: bool = False  # see `ignored_files.removes_files`
-    requested_model: str = ""  # see `Call.model`
-    is_reply: bool = False  # the agent has declined to change anything, so its message describes no code
+    warnings: list[str] = []
+
+    @property
+    def finished(self) -> Committed | None:
+        """The agent's result, once it is committed."""
+        return self.phase if isinstance(self.phase, Committed) else None
+
+    @property
+    def has_result(self) -> bool:
+        """True if the agent has finished, whether or not its work is committed."""
+        return isinstance(self.phase, Reported | Committed)
+
+    @property
+    def is_reply(self) -> bool:
+        """True if the agent's result only answers a request for changes."""
+        return isinstance(self.phase, Reported | Committed) and self.phase.is_reply
 
     def take_answers(self, lease: Lease, questions: Sequence[Question]) -> list[str]:
         """Return the new answers to the task's questions, as sentences for the agent's next prompt.
@@ -98,37 +193,78 @@ class Checkpoint(msgspec.Struct):
         their authors.
         """
         authors = {question.park: question.answered_by for question in questions}
+        asked = self.phase.request if isinstance(self.phase, Asking) else None
+        if asked:
+            self.phase = Working()
         sentences = []
         for reply in lease.inputs:
             if reply.park <= self.parks:
                 continue
-            self.report = None
             if accepted := self.accepted_by(reply.input):
-                self.answer = accepted.message
-                self.outcome = accepted.outcome
-            if self.asked is not None and reply.park == self.parks + 1:
+                self.phase = Reported(accepted.message, accepted.outcome)
+            elif not self.has_result:
+                self.phase = Working()
+            if asked and reply.park == self.parks + 1:
                 verb = "allowed" if reply.input in (ALLOW, ALWAYS) else "refused"
-                statement = f"has {verb} what you asked for: {self.asked.what}"
+                statement = f"has {verb} what you asked for: {asked.what}"
             else:
                 statement = f"has answered: {msgspec.json.encode(reply.input).decode()}"
             sentences.append(attributed(authors.get(reply.park), statement))
-        self.asked = None
         self.parks = lease.parks
         return sentences
 
     def accepted_by(self, answer: Any) -> Report | None:
         """Apply a person's answer to work without a valid report. Return its result if they accept it."""
-        undecided, self.undecided = self.undecided, None
-        return undecided if str(answer).strip().lower() == ACCEPT else None
+        phase = self.phase
+        if not isinstance(phase, Undecided):
+            return None
+        self.phase = Working()
+        return phase.report if str(answer).strip().lower() == ACCEPT else None
 
     def save(self, context: Context) -> None:
         """Save this checkpoint in the store."""
         context.checkpoint(msgspec.to_builtins(self))
 
 
+class _Flags(Struct, frozen=True):
+    """The fields in which version 0.9 and earlier stored the phase."""
+
+    finished: dict[str, Any] | None = None
+    answer: str | None = None
+    outcome: Outcome = "no_change"
+    is_reply: bool = False
+    removes_files: bool = False
+    asked: Request | None = None
+    undecided: Report | None = None
+    report: Report | None = None
+    awaits_fallback: bool = False
+    request: str = ""
+    claimed: str = ""
+
+    def phase(self) -> Phase:
+        if self.finished is not None:
+            details = {"is_reply": self.is_reply, "removes_files": self.removes_files}
+            return msgspec.convert(self.finished | details, Committed)
+        if self.answer is not None:
+            return Reported(self.answer, self.outcome, self.is_reply)
+        if self.asked:
+            return Asking(self.asked)
+        if self.undecided:
+            return Undecided(self.undecided)
+        if self.report:
+            return Reporting(self.report)
+        return AwaitsFallback() if self.awaits_fallback else Working()
+
+
 def read(stored: Any) -> Checkpoint | None:
-    """Decode a task's checkpoint. Return None if there is none, or if it was not written by this module."""
+    """Decode a checkpoint of any release. Return None if there is none, or if it is not an attempt's."""
     try:
-        return msgspec.convert(stored, Checkpoint)
+        saved = msgspec.convert(stored, Checkpoint)
+        if "phase" not in stored:
+            flags = msgspec.convert(stored, _Flags)
+            saved.phase = flags.phase()
+            if flags.request:
+                saved.query = Query(flags.request, Reported(flags.claimed, flags.outcome))
     except msgspec.ValidationError:
         return None
+    return saved

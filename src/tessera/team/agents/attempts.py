@@ -1,7 +1,6 @@
 """Start, resume and clean up attempts at a task. Each has a branch, a worktree and a checkpoint.
 
-The checkpoint (`saved`) is the state from which an interrupted attempt continues. If its `answer` is set, no
-agent needs to run, and only committing remains.
+The checkpoint (`saved`) is the state from which an interrupted attempt continues.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.changes.change import Cause, Work
+from tessera.changes.change import Cause, Returned, Work
 from tessera.changes.problems import Kind
 from tessera.changes.usage import used_by
 from tessera.core.errors import NotFound
@@ -26,7 +25,7 @@ from tessera.core.redaction import redact
 from tessera.core.system.file_lock import try_lock
 from tessera.landing.dependencies import earlier_work
 from tessera.landing.lifecycle import agent_checkpoint, call_branches, issue_messages
-from tessera.landing.lifecycle.agent_checkpoint import ALREADY_LANDED, Checkpoint
+from tessera.landing.lifecycle.agent_checkpoint import ALREADY_LANDED, Checkpoint, Reported, Reporting
 from tessera.landing.lifecycle.held_change import change_of, held
 from tessera.landing.lifecycle.prompt_text import quoted
 from tessera.queue.models import Lease, TaskView
@@ -39,7 +38,7 @@ from tessera.repository.git.command import GitError, GitKilled
 from tessera.repository.git.markerless_conflicts import UNDECIDED_NOTE
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
-from tessera.repository.git.worktrees import name_of
+from tessera.repository.git.worktrees import TaskBranch, name_of
 from tessera.repository.workspace import build_directories, installations
 from tessera.repository.workspace.build_directories import KeptBuilds
 from tessera.repository.workspace.installations import Reuse
@@ -105,7 +104,7 @@ class Attempts:
         The caller prepares it again and saves the checkpoint. After a crash, this is safe to repeat.
         """
         assignment = change_of(context).assignment
-        will_write = saved.answer is None and not assignment.is_read_only
+        will_write = not (saved.has_result or assignment.is_read_only)
         if not will_write or saved.includes or worktree.has_changes() or branches.local_commits(worktree):
             return []
         tip = earlier_work.starting_point(self.repository.toward(assignment.merge))
@@ -138,31 +137,14 @@ class Attempts:
         needed_work, notes = ([], []) if reviewed else earlier_work.needed_by(context, repository, base)
         last_task = _task_of_last_attempt(context, previous)
         try:
-            if assignment.keeps_branch:
-                call_branches.record(repository, lease.task_id)
             for task_id in {last_task.task_id, lease.task_id}:
                 self._remove_worktrees(task_id)
-            earlier_branches = repository.branches.of_task(name_of(last_task.task_id))
-            if change.round:  # the other branches may be those of earlier rounds
-                last_branch = previous.worktree.branch if previous else None
-                earlier_branches = {
-                    name: tip for name, tip in earlier_branches.items() if name == last_branch
-                }
+            earlier_branches = self._earlier_branches(context, previous, last_task)
             builds = KeptBuilds(repository.clone.areas[0])
             builders = self._earlier_builders(context, builds)
-            repository.clone.refresh()
-            worktree, task_branch = repository.worktrees.begin(
-                lease.task_id,
-                lease.attempts,
-                base,
-                self.shared_worktree(),
-                at=author_path or builds.path_for(builders),
-                is_disposable=assignment.snapshot is not None,
+            worktree, task_branch = self._new_worktree(
+                context, base, author_path or builds.path_for(builders)
             )
-            if assignment.snapshot and assignment.after:  # so that `git diff` prints what the sender sees
-                worktree.git.run("reset", "--quiet", "--intent-to-add", assignment.after["base"], "--")
-                # That misses a file that has replaced a directory.
-                worktree.git.run("add", "--intent-to-add", "--ignore-removal", "--force", ".")
         except (GitError, OSError) as error:
             message = repository.explain_worktree_error(error)
             raise Blocked(Kind.SETUP, message, SETUP_RETRY_SECONDS) from error
@@ -193,50 +175,64 @@ class Attempts:
         choice.record_in(saved)
         saved.heard = author.heard if author and saved.continues else []
         situation = merged.situation
-        returned = change.returned
-        if interrupted is not None:
-            has_all_work = previous and previous.children == saved.children and not situation
-            # Nothing has changed since the interruption, so the agent's report and answer still hold.
-            if previous and has_all_work:
-                saved.report = previous.report
-                saved.justification = previous.justification
-            if previous and previous.answer is not None and has_all_work and worktree.head() != base:
-                saved.answer = previous.answer
-                saved.program = previous.program
-                saved.model = previous.model
-                saved.heard = previous.heard
-                saved.exit_decides = previous.exit_decides
+        if interrupted:
+            if previous and previous.children == saved.children and not situation:
+                _carry_over(previous, saved, has_commits=worktree.head() != base)
             situation.append(prompts.unfinished_work(task_branch))
-        elif returned is not None and returned.cause in BY_HAND:
+        elif change.returned and change.returned.cause in BY_HAND:
             if not (situation or last_task.failures):  # conflicts and rejected commits need the agent
-                saved.answer = FINISHED_BY_HAND
                 saved.model = None
-                saved.outcome = "done"
-        elif (
-            returned is not None
-            and returned.cause != Cause.REDO
-            and returned not in needed_work
-            and not rejected
-        ):
-            saved.answer = ALREADY_LANDED
-        elif earlier_branches and last_task.failures and not rejected:
-            branch = next(reversed(earlier_branches))
-            situation.append(f"An earlier attempt failed. Its work is on the branch {branch}.")
-        elif previous is not None and previous.worktree.branch in earlier_branches and not rejected:
-            branch = previous.worktree.branch
-            situation.append(f"An earlier attempt was interrupted. Its work is on the branch {branch}.")
-        if earlier_branches and repository.clone.import_commit(
-            tip := earlier_branches[next(reversed(earlier_branches))]
-        ):
-            situation += ignored_files.advice_on(
-                repository.clone.git.text("log", "-1", "--format=%B", tip, "--")
-            )
-        if last_task.failures and last_task.last_error:
-            situation.append(quoted("The last attempt failed with:", redact(last_task.last_error)))
-        if saved.answer in (ALREADY_LANDED, FINISHED_BY_HAND):  # only a new message needs the agent
-            saved.heard = [*saved.heard, *_old_messages(context, saved)]
+                _skip_agent(context, saved, Reported(FINISHED_BY_HAND, "done"))
+        elif not rejected and _has_landed(change.returned, needed_work):
+            _skip_agent(context, saved, Reported(ALREADY_LANDED))
+        elif not rejected:
+            situation += _where_work_is(previous, last_task, earlier_branches)
+        situation += self._lessons(last_task, earlier_branches)
         saved.save(context)
         return saved, worktree, [*situation, *notes]
+
+    def _earlier_branches(
+        self, context: Context, previous: Checkpoint | None, last_task: TaskView
+    ) -> dict[str, str]:
+        """Return the branches and commits of the current round's earlier attempts, oldest first."""
+        tips = self.repository.branches.of_task(name_of(last_task.task_id))
+        if change_of(context).round == 0:
+            return tips
+        last_branch = previous.worktree.branch if previous else None  # the others may be of earlier rounds
+        return {branch: tip for branch, tip in tips.items() if branch == last_branch}
+
+    def _new_worktree(self, context: Context, base: str, path: Path | None) -> tuple[Worktree, TaskBranch]:
+        """Create the branch and worktree of an attempt, at `path` if that is given and free."""
+        lease = context.lease
+        assignment = change_of(context).assignment
+        repository = self.repository.toward(assignment.merge)
+        if assignment.keeps_branch:
+            call_branches.record(repository, lease.task_id)
+        repository.clone.refresh()
+        worktree, task_branch = repository.worktrees.begin(
+            lease.task_id,
+            lease.attempts,
+            base,
+            self.shared_worktree(),
+            at=path,
+            is_disposable=assignment.snapshot is not None,
+        )
+        if assignment.snapshot and assignment.after:  # so that `git diff` prints what the sender sees
+            worktree.git.run("reset", "--quiet", "--intent-to-add", assignment.after["base"], "--")
+            # That misses a file that has replaced a directory.
+            worktree.git.run("add", "--intent-to-add", "--ignore-removal", "--force", ".")
+        return worktree, task_branch
+
+    def _lessons(self, last_task: TaskView, earlier_branches: Mapping[str, str]) -> list[str]:
+        """Return paragraphs on the ignored files that the last attempt has lost, and on why it failed."""
+        clone = self.repository.clone
+        paragraphs = []
+        tip = next(reversed(list(earlier_branches.values())), None)
+        if tip and clone.import_commit(tip):
+            paragraphs += ignored_files.advice_on(clone.git.text("log", "-1", "--format=%B", tip, "--"))
+        if last_task.failures and last_task.last_error:
+            paragraphs.append(quoted("The last attempt failed with:", redact(last_task.last_error)))
+        return paragraphs
 
     def _earlier_builders(self, context: Context, builds: KeptBuilds) -> set[str]:
         """Return the ids of the tasks whose build directories a new attempt may take over."""
@@ -293,7 +289,7 @@ class Attempts:
         if not is_resumed:
             ignored_files.record(worktree)
             branches.record_side_work_start(worktree, saved.worktree.branch)
-        if saved.answer is None:
+        if not saved.has_result:
             blockers.resolve(context, keep=Kind.PROGRAM)
         return notes
 
@@ -346,7 +342,7 @@ class Attempts:
         failed cannot, so the result is None. `earlier` maps the branches of the task's earlier attempts to
         their commits.
         """
-        is_complete = previous is not None and previous.answer is not None
+        is_complete = previous is not None and isinstance(previous.phase, Reported)
         is_read_only = change_of(context).assignment.is_read_only
         if not (self.continues_work or is_complete) or not earlier or is_read_only:
             return None
@@ -446,16 +442,45 @@ def session_usd(context: Context, session: str) -> float:
     return used_by(context.store, *history.task_ids(context), session=session).usd if session else 0
 
 
-def _old_messages(context: Context, saved: Checkpoint) -> list[str]:
-    """Return the ids of the unread messages of earlier rounds, except an issue's new comments."""
+def _carry_over(previous: Checkpoint, saved: Checkpoint, *, has_commits: bool) -> None:
+    """Keep the agent's report or result for a new attempt that has exactly the interrupted one's files."""
+    saved.justification = previous.justification
+    if isinstance(previous.phase, Reporting):
+        saved.phase = previous.phase
+    elif isinstance(previous.phase, Reported) and has_commits:
+        saved.phase = previous.phase
+        saved.program = previous.program
+        saved.model = previous.model
+        saved.heard = previous.heard
+        saved.exit_decides = previous.exit_decides
+
+
+def _has_landed(returned: Returned | None, needed_work: list[Work]) -> bool:
+    """Return True if the work that was sent back for a repair is already in the target branch."""
+    return returned is not None and returned.cause != Cause.REDO and returned not in needed_work
+
+
+def _where_work_is(
+    previous: Checkpoint | None, last_task: TaskView, branches: Mapping[str, str]
+) -> list[str]:
+    """Return a sentence on the branch of an earlier attempt from which the new one does not start."""
+    if branches and last_task.failures:
+        return [f"An earlier attempt failed. Its work is on the branch {list(branches)[-1]}."]
+    if previous and previous.worktree.branch in branches:
+        return [f"An earlier attempt was interrupted. Its work is on the branch {previous.worktree.branch}."]
+    return []
+
+
+def _skip_agent(context: Context, saved: Checkpoint, result: Reported) -> None:
+    """Give an attempt its result. The agent then runs only for a message that is new in this round."""
+    saved.phase = result
     authors = (agent_checkpoint.read(each.agent) for each in history.earlier_rounds(context))
     heard = {note_id for author in authors if author for note_id in author.heard}
     since = change_of(context).since
-    return [
-        note.note_id
-        for note in Mailbox(context, saved).unread()
-        if note.note_id in heard or (note.created_at < since and not issue_messages.is_from_issue(note))
-    ]
+    for note in Mailbox(context, saved).unread():
+        is_outdated = note.created_at < since and not issue_messages.is_from_issue(note)
+        if is_outdated or note.note_id in heard:
+            saved.heard = [*saved.heard, note.note_id]
 
 
 def _task_of_last_attempt(context: Context, previous: Checkpoint | None) -> TaskView:
@@ -482,7 +507,7 @@ def _rejected_work(previous: Checkpoint | None, last_task: TaskView) -> Work | N
     """
     if previous is None or previous.rejected is None:
         return None
-    is_current = previous.answer is not None or previous.failures == last_task.failures
+    is_current = isinstance(previous.phase, Reported) or previous.failures == last_task.failures
     return _work_of(previous, previous.rejected) if is_current else None
 
 

@@ -115,7 +115,7 @@ def _has_progressed(context: Context, found: StoredChange) -> bool:
     if context.lease.children or any(each.output is not None for each in found.rounds):
         return True
     saved = agent_checkpoint.read(context.handover.checkpoint)
-    return bool(saved and saved.failures == context.lease.failures and (saved.finished or saved.answer))
+    return bool(saved and saved.failures == context.lease.failures and saved.has_result)
 
 
 def _has_failed(dependency: Needed) -> bool:

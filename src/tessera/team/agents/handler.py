@@ -1,9 +1,8 @@
 """The base handler for coding tasks: prepare a worktree, run an agent in it and commit the result.
 
-`saved` is the attempt's checkpoint, from which interrupted work continues. If its `answer` is set, the agent
-has finished and only committing remains. The caller has read the task's change with `held_change.hold`. A
-handler reports the event `Submitted`, or returns `Park` to wait for a person's answer, or `Release` to put
-the task back in its queue.
+`saved` is the attempt's checkpoint, from which interrupted work continues. Its phase decides the next step.
+The caller has read the task's change with `held_change.hold`. A handler reports the event `Submitted`, or
+returns `Park` to wait for a person's answer, or `Release` to put the task back in its queue.
 """
 
 from __future__ import annotations
@@ -27,7 +26,19 @@ from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import is_reserved, recipient_of, reserved_address, team_of
 from tessera.core.timestamps import rfc3339
 from tessera.landing.lifecycle import agent_checkpoint, team_tasks
-from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
+from tessera.landing.lifecycle.agent_checkpoint import (
+    Asking,
+    AwaitsFallback,
+    Checkpoint,
+    Committed,
+    Facts,
+    Report,
+    Reported,
+    Reporting,
+    Step,
+    Working,
+    next_step,
+)
 from tessera.landing.lifecycle.held_change import change_of, held, inputs_of
 from tessera.landing.lifecycle.team_tasks import leased_title
 from tessera.models import Budget, Lease
@@ -59,12 +70,12 @@ from tessera.team.agents.mailbox import Mailbox
 from tessera.team.agents.permissions import Approvals
 from tessera.worker import Context, Failed, Park, Release, Stopped, Unfit
 from tessera.worker.outages import wait_out_outages
+from tessera.worker.outcomes import HandOn
 
 PROGRESS_CHARS_MAX: Final = 200
 RELEASE_SECONDS_MAX: Final = 10  # short, because the user can end an account's pause early
 _SILENT: Final = " and printed nothing"  # ends the error of a command without output
 BUDGET_WAIT_SECONDS: Final = 1
-_AGAIN: Final = object()  # in place of an outcome: the agent has yet to read a message
 POLL_SECONDS: Final = 1.0
 
 
@@ -194,12 +205,13 @@ class TaskHandler(ABC):
                 purpose="take_over",
             )
         previous = await asyncio.to_thread(lambda: agent_checkpoint.read(context.handover.checkpoint))
-        awaited_answer = previous is not None and previous.parks < lease.parks and previous.asked is None
-        prompt_notes = [] if previous is None else previous.take_answers(lease, context.handover.questions)
-        if previous is not None and await asyncio.to_thread(self._attempts.is_finished, previous, lease):
-            output = await asyncio.to_thread(self._output, context, previous)
-            if output is not _AGAIN:
-                return output
+        awaited_answer = False
+        prompt_notes = []
+        if previous is not None:
+            awaited_answer = previous.parks < lease.parks and not isinstance(previous.phase, Asking)
+            prompt_notes = previous.take_answers(lease, context.handover.questions)
+            if submission := await asyncio.to_thread(self._resubmission, context, previous):
+                return submission
         resumed_worktree = None
         is_vacant = True
         if previous is not None and self._may_continue(previous):
@@ -214,9 +226,8 @@ class TaskHandler(ABC):
         if previous is not None and resumed_worktree is not None:
             saved = previous
             worktree = resumed_worktree
-            if saved.answer is None and not await asyncio.to_thread(choose, saved):
+            if not saved.has_result and not await asyncio.to_thread(choose, saved):
                 return while_paused
-            saved.awaits_fallback = False
         else:
             if previous is None:
                 is_vacant = await attempts.wait_for_last_round(context)
@@ -238,6 +249,15 @@ class TaskHandler(ABC):
                 awaited_answer=awaited_answer,
             )
 
+    def _resubmission(self, context: Context, previous: Checkpoint) -> HandOn | None:
+        """Submit the work of an attempt whose worker has died after the commit, unless a message is new."""
+        if not self._attempts.is_finished(previous, context.lease):
+            return None
+        if next_step(previous.phase, _facts(context, previous, None)) is Step.SUBMIT:
+            return self._submit(context, previous)
+        _return_to_agent(context, previous)
+        return None
+
     async def _work_in(
         self,
         context: Context,
@@ -256,25 +276,17 @@ class TaskHandler(ABC):
             prompt_notes += await asyncio.to_thread(
                 self._attempts.prepare, context, saved, worktree, is_resumed
             )
-            outcome = _AGAIN
-            runs = 0
-            while outcome is _AGAIN:
-                await asyncio.to_thread(Mailbox(context, saved).limit_dialogue, runs)
-                runs += 1
-                prompt = await asyncio.to_thread(self._prompt, context, saved, prompt_notes, is_resumed)
-                outcome = await self._run_agent(context, saved, worktree, prompt)
-                is_resumed = True
-                prompt_notes = []
-            keep = (self.keeps_worktree or saved.awaits_fallback) and isinstance(outcome, Park | Release)
+            outcome = await self._advance(context, saved, worktree, prompt_notes, is_resumed=is_resumed)
+            keeps_files = self.keeps_worktree or isinstance(saved.phase, AwaitsFallback)
+            keep = keeps_files and isinstance(outcome, Park | Release)
             return outcome
         except (asyncio.CancelledError, GitKilled, Stopped, Blocked, StaleLease) as error:
-            can_continue = saved.answer is not None or (self.keeps_worktree and bool(saved.session))
+            can_continue = saved.has_result or (self.keeps_worktree and bool(saved.session))
             keep = can_continue and saved.finished is None
             if keep and (context.lost or isinstance(error, StaleLease)):
                 keep = await asyncio.to_thread(_will_continue, context, saved)
-            if isinstance(error, HostsNeeded):
-                saved.asked = Request("fetch", f"network access to {', '.join(error.hosts)}")
-                saved.report = None
+            if isinstance(error, HostsNeeded) and not saved.has_result:
+                saved.phase = Asking(Request("fetch", f"network access to {', '.join(error.hosts)}"))
                 await asyncio.to_thread(saved.save, context)
             raise
         finally:
@@ -282,6 +294,32 @@ class TaskHandler(ABC):
                 await asyncio.to_thread(
                     self._attempts.leave, worktree, saved, f"Unfinished: {leased_title(context)}"
                 )
+
+    async def _advance(
+        self, context: Context, saved: Checkpoint, worktree: Worktree, notes: list[str], *, is_resumed: bool
+    ) -> HandOn | Park | Release:
+        """Take the attempt's steps until one of them ends the lease."""
+        outcome: HandOn | Park | Release | None = None
+        runs = 0
+        while outcome is None:
+            phase = saved.phase
+            step = next_step(phase, await asyncio.to_thread(_facts, context, saved, worktree))
+            match step, phase:
+                case Step.SUBMIT, _:
+                    outcome = await asyncio.to_thread(self._submit, context, saved)
+                case Step.COMMIT, Reported():
+                    await asyncio.to_thread(self._commit, context, saved, worktree, phase)
+                case Step.CONCLUDE, Reporting():
+                    outcome = await asyncio.to_thread(self._conclude, context, saved, worktree, phase.report)
+                case _:
+                    await asyncio.to_thread(_return_to_agent, context, saved)
+                    await asyncio.to_thread(Mailbox(context, saved).limit_dialogue, runs)
+                    prompt = await asyncio.to_thread(self._prompt, context, saved, notes, is_resumed)
+                    outcome = await self._run_agent(context, saved, worktree, prompt)
+                    runs += 1
+                    is_resumed = True
+                    notes = []
+        return outcome
 
     def _may_continue(self, saved: Checkpoint) -> bool:
         """Return True if the attempt in `saved` can be continued instead of started over.
@@ -292,17 +330,13 @@ class TaskHandler(ABC):
         - a fallback agent is due to take over, or
         - the agent's conversation can be resumed.
         """
-        takes_over = saved.awaits_fallback and self._shared_worktree() is None
-        return saved.answer is not None or takes_over or self._can_resume(saved)
+        takes_over = isinstance(saved.phase, AwaitsFallback) and self._shared_worktree() is None
+        return isinstance(saved.phase, Reported) or takes_over or self._can_resume(saved)
 
-    async def _run_agent(self, context: Context, saved: Checkpoint, worktree: Worktree, prompt: str) -> Any:
-        """Run the agent within its budgets, unless it has already finished, and return the outcome."""
-        if saved.answer is not None:
-            return await asyncio.to_thread(self._finish, context, saved, worktree, saved.answer)
-        if report := saved.report:  # the worker was interrupted between the report and the end of the turn
-            if report.changes == await asyncio.to_thread(worktree.digest_of_changes, saved.worktree.base):
-                return await asyncio.to_thread(self._conclude, context, saved, worktree, report)
-            saved.report = None
+    async def _run_agent(
+        self, context: Context, saved: Checkpoint, worktree: Worktree, prompt: str
+    ) -> Park | Release | None:
+        """Run the agent within its budgets. Return None unless that ends the lease."""
         budget = await asyncio.to_thread(budget_of, context, self._block_of(saved), is_shared=True)
         approvals = await asyncio.to_thread(
             Approvals, context.store, context.lease.task_id, change_of(context).since
@@ -348,7 +382,8 @@ class TaskHandler(ABC):
             return await asyncio.to_thread(self._ask, context, saved, reply)
         saved.heard = saved.sent
         if await asyncio.to_thread(Mailbox(context, saved).has_unsent):
-            return await asyncio.to_thread(_reopen, context, saved)
+            await asyncio.to_thread(_return_to_agent, context, saved)
+            return None
         return await asyncio.to_thread(self._conclude, context, saved, worktree, reply)
 
     def _prompt(self, context: Context, saved: Checkpoint, prompt_notes: list[str], is_resumed: bool) -> str:
@@ -363,16 +398,17 @@ class TaskHandler(ABC):
 
     def _first_prompt(self, context: Context, saved: Checkpoint, situation: list[str]) -> str:
         """Return the prompt for a new conversation, with all messages to the task."""
-        if saved.answer is None:  # otherwise no agent runs
-            saved.sent = saved.heard = []  # a new conversation needs every message
-            situation = [*situation, *Mailbox(context, saved).take()]
+        saved.sent = saved.heard = []  # a new conversation needs every message
+        situation = [*situation, *Mailbox(context, saved).take()]
         spec = self._settings.spec
         has_searches = agent_tools.has_searches(context)
         return prompts.first(context, saved, self.rules, spec, self._repository, situation, has_searches)
 
     # After the agent has run
 
-    def _conclude(self, context: Context, saved: Checkpoint, worktree: Worktree, reply: Report | Park) -> Any:
+    def _conclude(
+        self, context: Context, saved: Checkpoint, worktree: Worktree, reply: Report | Park
+    ) -> Park | None:
         """Make the task wait for a person, fail the attempt, or commit the agent's work."""
         if isinstance(reply, Park):
             self._workspaces.blocked_hosts(worktree, reply.reason).ask_if_named(
@@ -384,17 +420,18 @@ class TaskHandler(ABC):
         if not reply.is_success:
             note = self._blocked_note(saved, worktree, reply.message)
             changes = worktree.digest_of_changes(saved.worktree.base)
-            saved.report = None
+            saved.phase = Working()
             saved.given_up = list(filter(None, {*saved.given_up, changes}))
             saved.save(context)
             raise Failed((reply.message or "the agent gave up without a reason") + note)
-        if not saved.request or reply.outcome == "done":  # a reply to the request does not undo its claim
-            saved.outcome = reply.outcome
-        return self._finish(context, saved, worktree, reply.message or saved.claimed)
+        claim = saved.query.claim if saved.query else Reported("")
+        outcome = "done" if reply.outcome == "done" else claim.outcome
+        self._commit(context, saved, worktree, Reported(reply.message or claim.answer, outcome))
+        return None
 
     def _ask(self, context: Context, saved: Checkpoint, request: Request) -> Park:
         """Park the task (make it wait for input) until a person allows or refuses `request`."""
-        saved.asked = request
+        saved.phase = Asking(request)
         saved.save(context)
         self._announce(context, request)
         return Park(request.question, None, request.answer_schema, request.purpose, request.subject)
@@ -444,16 +481,15 @@ class TaskHandler(ABC):
         if not seconds:
             raise Failed(transcript.current().redact(str(error)))
         wait_seconds = 0 if has_fallback else min(RELEASE_SECONDS_MAX, seconds)
-        if wait_seconds < seconds:
-            saved.awaits_fallback = True
+        if wait_seconds < seconds and not isinstance(saved.phase, Reporting):  # a report needs no fallback
+            saved.phase = AwaitsFallback()
             saved.save(context)
         return Release(wait_seconds)
 
-    def _finish(self, context: Context, saved: Checkpoint, worktree: Worktree, answer: str) -> Any:
+    def _commit(self, context: Context, saved: Checkpoint, worktree: Worktree, result: Reported) -> None:
         run = partial(self._run_hook, context, worktree)
         context.shows_life(lambda: True)  # hooks and pushes have their own time limits
-        results.finish(self._repository, worktree, context, saved, answer, run, self._settings.say)
-        return self._output(context, saved)
+        results.finish(self._repository, worktree, context, saved, result, run, self._settings.say)
 
     def _run_hook(
         self, context: Context, worktree: Worktree, argv: list[str], **options: Any
@@ -469,11 +505,7 @@ class TaskHandler(ABC):
         blocked.ask_if_needed(f"the {options['label']} hook failed", result.output)
         return replace(result, output=result.output + blocked.note)
 
-    def _output(self, context: Context, saved: Checkpoint) -> Any:
-        """Return the task's output, or `_AGAIN` if the agent must first read a message or a request."""
-        # This follows the saving of the result, after which `tessera tell` refuses new messages.
-        if saved.finished is None or Mailbox(context, saved).unread():
-            return _reopen(context, saved)
+    def _submit(self, context: Context, saved: Checkpoint) -> HandOn:
         author = self._address_of(context, saved)
         return results.submission(
             self._repository, context, saved, author, can_land=self._settings.spec.lands
@@ -513,11 +545,20 @@ def _was_stopped(context: Context) -> bool:
     return context.store.code_change(task.task_id).change.round != change_of(context).round
 
 
-def _reopen(context: Context, saved: Checkpoint) -> object:
-    """Discard the agent's outcome, so that it runs again with a new message."""
-    saved.finished = saved.report = saved.undecided = None
-    saved.save(context)
-    return _AGAIN
+def _facts(context: Context, saved: Checkpoint, worktree: Worktree | None) -> Facts:
+    """Read what the next step of an attempt depends on."""
+    if isinstance(saved.phase, Committed):  # that is saved, so `tessera tell` now refuses further messages
+        return Facts(has_unread_messages=bool(Mailbox(context, saved).unread()))
+    if isinstance(saved.phase, Reporting) and worktree:
+        return Facts(changes=worktree.digest_of_changes(saved.worktree.base))
+    return Facts()
+
+
+def _return_to_agent(context: Context, saved: Checkpoint) -> None:
+    """Discard any report or result, because the agent is about to run again."""
+    if not isinstance(saved.phase, Working):
+        saved.phase = Working()
+        saved.save(context)
 
 
 def progress_line(text: str) -> str:

@@ -71,7 +71,7 @@ class Mailbox:
             f"{entry.kind} {entry.version}": f"# Instructions\n\n{entry.text}"
             for entry in self.context.store.handover(self.context.lease.task_id).instructions
         } | {note.note_id: self._paragraphs(note) for note in self.unread()}
-        texts["request"] = self.saved.request
+        texts["request"] = self.saved.query.text if self.saved.query else ""
         return {key: text for key, text in texts.items() if text and key not in self.saved.sent}
 
     def _paragraphs(self, note: Note) -> str:

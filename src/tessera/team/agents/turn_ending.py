@@ -22,7 +22,15 @@ import psutil
 from tessera.api.prompt_sections import bullets
 from tessera.core.purposes import FOR_PERSON
 from tessera.core.system.processes import PROCESS_ERRORS
-from tessera.landing.lifecycle.agent_checkpoint import ACCEPT, Checkpoint, Outcome, Report
+from tessera.landing.lifecycle.agent_checkpoint import (
+    ACCEPT,
+    Checkpoint,
+    Outcome,
+    Report,
+    Reporting,
+    Undecided,
+    Working,
+)
 from tessera.landing.lifecycle.held_change import change_of
 from tessera.landing.lifecycle.team_tasks import is_held
 from tessera.landing.lifecycle.work import fitted
@@ -86,14 +94,15 @@ class Ending:
             self._unseen() or self._running(seconds=0) or self._contradiction(report)
         )
         fits = fitted(report.message, SAVED_BYTES_MAX) == report.message
-        self._saved.report = report if fits and (is_final or report.outcome == "gave_up") else None
+        is_decisive = is_final or report.outcome == "gave_up"
+        self._saved.phase = Reporting(report) if fits and is_decisive else Working()
         self._saved.save(self._context)
 
     def forget(self) -> None:
         """Discard the agent's report, because it has been given another prompt."""
         self.report = None
-        if self._saved.report or self._saved.undecided:
-            self._saved.report = self._saved.undecided = None
+        if isinstance(self._saved.phase, Reporting | Undecided):
+            self._saved.phase = Working()
             self._saved.save(self._context)
 
     def after_turn(self, message: str) -> Report | Park | str:
@@ -189,7 +198,7 @@ class Ending:
 
     def _leave_to_person(self, problem: str, message: str) -> Park:
         outcome: Final = "done" if self._changes() else "no_change"
-        self._saved.undecided = Report(outcome, fitted(message, SAVED_BYTES_MAX))
+        self._saved.phase = Undecided(Report(outcome, fitted(message, SAVED_BYTES_MAX)))
         return Park(
             f"{problem} The agent's final message:\n\n{fitted(message, MESSAGE_BYTES_MAX) or '(none)'}\n\n"
             f"Answer `{ACCEPT}` to take its work as it is. Any other answer is sent to the agent.",

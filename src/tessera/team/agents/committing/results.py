@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from tessera.changes.assignments import Delivery
 from tessera.changes.change import Work
@@ -25,7 +26,7 @@ from tessera.core.limits import CHECKPOINT_BYTES_MAX
 from tessera.core.text.safe_text import visible
 from tessera.landing.gates.inspection import Inspection
 from tessera.landing.lifecycle import commit_message, delivery, held_change, other_clones
-from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Finished
+from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Committed, Query, Reported, Working
 from tessera.landing.lifecycle.commit_message import (
     INTERIM_SUBJECTS,
     subjects_in,
@@ -74,15 +75,14 @@ def finish(
     worktree: Worktree,
     context: Context,
     saved: Checkpoint,
-    answer: str,
+    result: Reported,
     run: RunCommand,
     say: Callable[[str], object],
 ) -> None:
     """Commit a finished agent's changes, and copy the commit to a branch in the user's repository.
 
-    The commit and the agent's final `answer` are recorded in `saved`, the task's checkpoint. If other
-    machines need it, the commit is also pushed. If git ignores files that look like source, `saved.finished`
-    stays None, once, and `saved.request` asks the agent about them.
+    The attempt in `saved` then is `Committed`. If other machines need the commit, it is also pushed. If git
+    ignores files that look like source, the attempt returns to `Working`, once, with a query about them.
 
     Raise `Failed` if the changes are rejected. Raise `Blocked` for a problem on this
     machine, such as a full disk.
@@ -90,22 +90,23 @@ def finish(
     title = leased_title(context)
     change = change_of(context)
     repository = repository.toward(change.assignment.merge)
-    saved.answer = saved.report = None
+    answer = result.answer
+    saved.phase = Working()  # the size below leaves out the result
     bytes_per_text = (
         max(0, CHECKPOINT_BYTES_MAX - CHECKPOINT_RESERVE_BYTES - len(msgspec.json.encode(saved))) // 2
     )
     task_branch = saved.worktree
-    saved.answer = fitted(answer, bytes_per_text)  # the message gets the other half
+    saved.phase = result = replace(result, answer=fitted(answer, bytes_per_text))  # half is for the message
     saved.save(context)  # whatever happens next, the agent is not paid again for this attempt
-    if change.returned and not change.assignment.is_read_only and saved.outcome == "no_change":
+    if change.returned and not change.assignment.is_read_only and result.outcome == "no_change":
         with suppress(GitError, OSError):  # the commit below reports such an error
-            saved.is_reply = (
-                branches.is_untouched(worktree, task_branch.branch) and not worktree.has_changes()
-            )
+            is_reply = branches.is_untouched(worktree, task_branch.branch) and not worktree.has_changes()
+            saved.phase = result = replace(result, is_reply=is_reply)
             saved.save(context)
     message = commit_message.message_for(context, saved, title, answer)
     warn = partial(_warn, context, saved, title, say)
     ignored = None
+    removes_files = False
     try:
         if change.assignment.is_read_only:
             worktree.repair_link()
@@ -114,10 +115,11 @@ def finish(
         else:
             left_out = _stage_work(repository, worktree, task_branch)
             ignored = ignored_files.IgnoredFiles(worktree, task_branch.base)
-            if not (saved.request or left_out) and (request := ignored.request()):
-                saved.request = fitted(request, bytes_per_text // 2)
-                saved.claimed = fitted(answer, bytes_per_text // 2)
-                saved.answer = None
+            if not (saved.query or left_out) and (request := ignored.request()):
+                claim = replace(result, answer=fitted(answer, bytes_per_text // 2))
+                saved.query = Query(fitted(request, bytes_per_text // 2), claim)
+                saved.phase = Working()
+                saved.save(context)
                 say(f"sent back to its agent: {title}: git ignores files that look like source")
                 return
             message = _commit_work(repository, worktree, saved, context, message, left_out, run, warn)
@@ -126,11 +128,11 @@ def finish(
         if not is_settled and repository.checkout.git.is_ancestor(commit, HEADS + repository.branch):
             commit = task_branch.base  # the agent has only pulled in what others landed meanwhile
         if commit != task_branch.base:
-            saved.worktree = msgspec.structs.replace(
+            saved.worktree = replace(
                 task_branch, branch=repository.branches.publish(task_branch.branch, commit)
             )
             changes = changes_between(repository.clone.git, task_branch.base, commit)
-            saved.removes_files = ignored_files.removes_files(worktree, changes)
+            removes_files = ignored_files.removes_files(worktree, changes)
     except Rejected:
         if ignored and (warning := ignored.warning(has_commit=True)):  # the next attempt gets a new worktree
             warn(warning, is_routine=ignored.is_only_output)
@@ -146,10 +148,12 @@ def finish(
         _share(repository, context, task_branch.base, commit, title, say)
     if ignored and (warning := ignored.warning(has_commit=commit != task_branch.base)):
         warn(warning, is_routine=ignored.is_only_output and commit != task_branch.base)
-    saved.finished = Finished(saved.answer, commit, fitted(message, bytes_per_text), saved.outcome)
-    saved.answer = None
+    committed = Committed(
+        result.answer, commit, fitted(message, bytes_per_text), result.outcome, result.is_reply, removes_files
+    )
+    saved.phase = committed
     saved.save(context)
-    saved.finished = Finished(shortened_answer(answer), commit, message, saved.outcome)
+    saved.phase = replace(committed, answer=shortened_answer(answer), message=message)  # for the output
 
 
 def submission(
@@ -176,7 +180,7 @@ def submission(
         target = repository.toward(change.assignment.merge)
         details = {
             "justification": saved.justification,
-            REMOVES_FILES: saved.removes_files,
+            REMOVES_FILES: finished.removes_files,
             MERGES_BASE: lands and bool(merged_bases.in_work(target, work, saved.worktree.base)),
         }
         output |= {name: value for name, value in details.items() if value}
@@ -188,7 +192,7 @@ def submission(
     return held_change.report(Submitted(work, lands, author), output)
 
 
-def _work(repository: Repository, saved: Checkpoint, finished: Finished) -> Work:
+def _work(repository: Repository, saved: Checkpoint, finished: Committed) -> Work:
     git = repository.clone.git
     includes = tuple(commit for commit in saved.includes if git.is_ancestor(commit, finished.commit))
     place = saved.worktree
@@ -198,7 +202,7 @@ def _work(repository: Repository, saved: Checkpoint, finished: Finished) -> Work
 
 
 def _needs_merge_worker(
-    repository: Repository, context: Context, saved: Checkpoint, finished: Finished
+    repository: Repository, context: Context, saved: Checkpoint, finished: Committed
 ) -> bool:
     """Return True if a result without a commit must be ticked in its plan, or accepted by a person."""
     brief = context.lease.brief
@@ -308,7 +312,8 @@ def _commit_work(
     hooks = CommitHooks(repository, worktree, task_branch, run)
     earlier = _earlier_messages(worktree, saved, context)
     subjects = [text.partition("\n")[0] for text in earlier[:SUBJECTS_TRIED_MAX]]
-    subjects += subjects_in(saved.answer or "")[-1:]
+    assert isinstance(saved.phase, Reported)
+    subjects += subjects_in(saved.phase.answer)[-1:]
     message = without_ci_markers(with_trailers(message, _users_trailers(repository, message, earlier)))
     has_committed = worktree.commit(message, sign=repository.signs, is_staged=bool(files))
     if large := left_out | worktree.size_limit.committed():  # side work may have added some
