@@ -75,7 +75,7 @@ def test_conflict_markers_never_land(project: Project, workers: Workers, finish:
     workers.drain()
 
     assert f"- {name}\n" in workers.prompts("b")[1]
-    (error,) = workers.errors("again1:b")
+    (error,) = workers.errors("b")
     assert name in error
     assert project.git("show", f"main:{name}") == "a and b"
     assert project.git("log", "-m", "--format=%s", "-G<<<<<<<", "main") == ""
@@ -94,7 +94,8 @@ def test_the_check_sees_nothing_of_earlier_checks(project: Project, workers: Wor
     workers.land(check=check)
 
     assert project.files() == [".gitignore", "README", "a.txt", "source"]
-    assert project.store.task("again1:b").state == "ready"
+    found = project.store.code_change("b")
+    assert (found.task.state, found.change.phase, found.change.round) == ("ready", "working", 1)
 
 
 @cases("text", "head -c 1500000 /dev/zero | tr '\\0' '\\1'", "seq 300000")
@@ -243,7 +244,7 @@ def test_an_undecided_conflict_without_markers_fails(project: Project, workers: 
 
     workers.drain()
 
-    (error,) = workers.errors("again1:a")
+    (error,) = workers.errors("a")
     assert ("my logo" in error, "legacy" in error) == (True, finish == "true")
     assert "- legacy: deleted on the current side" in workers.prompts("a")[2]
     assert "- my logo: changed on both sides, and binary" in workers.prompts("a")[2]

@@ -12,7 +12,9 @@ from typing import Any
 import pytest
 
 import tessera
+from tessera.changes.events import Submitted
 from tessera.core.errors import Forbidden, NotFound
+from tessera.landing.lifecycle import held_change
 from tessera.queue.models import Lease
 from tessera.repository import config
 from tessera.repository.config import Agents
@@ -35,9 +37,10 @@ BEYOND_ITS_TASK: list[tuple[str, dict[str, Any]]] = [
     ("overview", {"queue": "agent-limits"}),
     ("split", {"children": [{"brief": {}, "queue": "fixes.landing"}]}),
     ("split", {"children": [{"brief": {}, "kind": "deploy"}]}),
-    ("split", {"children": [{"brief": {}, "task_id": "land:own"}]}),
+    ("split", {"children": [{"brief": {}, "task_id": "chosen"}]}),
     ("split", {"children": [{"brief": {}, "alone": []}]}),
     ("split", {"children": [{"brief": {"not_landed": {"branch": "main", "commit": "abcd"}}}]}),
+    ("split", {"children": [{"brief": {"tessera_call": {"change": {"target": "main"}}}}]}),
     ("split", {"children": [{"brief": {"plan_item": {"file": "TODO.md"}}}]}),
 ]
 
@@ -47,21 +50,25 @@ def test_tools_act_only_on_the_lease_that_they_are_bound_to(project: Project, tm
     scratch = tmp_path / ("long" * 30)
     worked = []
     scratch.mkdir()
+    store.define_queue("fixes", coding_agents=True)
     project.task("other")
     other = store.claim("fixes", "ann")
     foreign = store.ask("other", other.fencing_token, "May the agent run this? cat secret").question_id
     project.task("own")
 
     def work(lease: Lease, context: Context) -> None:
+        held_change.hold(context)
         with tools.serving(context):
             for name, arguments in BEYOND_ITS_TASK:
                 assert '"code":"forbidden"' in agent.call(name, **arguments), (name, arguments)
-            for name in ("answer", "resume", "submit", "claim", "enqueue"):
+            for name in ("answer", "resume", "submit", "claim", "enqueue", "advance_code_change"):
                 assert "unknown tool" in agent.call(name)
             with pytest.raises(Forbidden):
                 commands.answer(foreign, "allow")
             with pytest.raises(Forbidden):
                 commands.register_job("own", lease.fencing_token, "job", "model")
+            with pytest.raises(Forbidden):
+                commands.advance_code_change("own", Submitted(None, False), fencing_token=lease.fencing_token)
             with pytest.raises(NotFound):
                 commands.question(foreign)
             overview = agent.call("overview")

@@ -247,7 +247,7 @@ def test_subtasks_and_follow_ups_land_as_one_reviewed_commit(project, cli, make_
 
     def review(verdict, *options):
         (question,) = until(lambda: store.questions(open=True).questions, f"the review to {verdict}")
-        task_id = question.task_id.rpartition(":")[2]
+        task_id = question.task_id
         shown = review_in(store.handover(question.task_id).checkpoint)
         cli.run("review", verdict, task_id, "--commit", shown.commit, *options)
         return shown

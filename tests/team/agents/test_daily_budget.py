@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from tessera.changes.names import TEAM_LANDINGS
 from tessera.core.limits import DAY_SECONDS
 from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import real_runtime
@@ -117,8 +116,10 @@ def test_a_reviewer_is_charged_and_stopped(team, project: Project) -> None:
 
     lead.until(lead.change("write a a", "report done Added."), "more than 20.00 USD")
 
-    reviews = project.store.costs(TEAM_LANDINGS).total_usd
-    assert 30 <= reviews < allowance(project).ledger.read().usd
+    (found,) = project.store.code_changes().changes
+    *author, review = (job.cost_usd for job in project.store.jobs(found.task.task_id).jobs)
+    assert author
+    assert 30 <= review < allowance(project).ledger.read().usd
 
 
 def test_the_lead_reads_a_subscriptions_dollars_as_list_prices(team, project: Project) -> None:

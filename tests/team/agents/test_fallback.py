@@ -27,15 +27,14 @@ def script(directory: Path, name: str, body: str) -> str:
 
 def logged(project: Project, task_id: str) -> list[list[str]]:
     """Return the model and session of each `log` step, from the task's finished commit."""
-    commit = project.outputs(task_id)[-1]["commit"]
+    commit = project.round_outputs(task_id)[-1]["commit"]
     return [line.split() for line in project.git("show", f"{commit}:log").splitlines()]
 
 
-def trailers(project: Project, task_id: str) -> list[str]:
-    """Return the trailers of a task's finished commit, without the one that names the task."""
-    return project.git("log", "-1", "--format=%(trailers)", project.outputs(task_id)[-1]["commit"]).split(
-        "\n"
-    )[1:]
+def trailers(project: Project, task_id: str, number: int = -1) -> list[str]:
+    """Return the trailers of a round's commit, without the one that names the task."""
+    commit = project.round_outputs(task_id)[number]["commit"]
+    return project.git("log", "-1", "--format=%(trailers)", commit).split("\n")[1:]
 
 
 def switches(messages: list[str]) -> list[str]:
@@ -77,11 +76,11 @@ def test_failures_and_send_backs_move_down_the_list(project: Project, tmp_path: 
         invoke(project, "land", "fixes", "--worker", "lander", "--check", "test ! -e broken", "--drain")
         project.task("easy", "log log")
         worker.run(drain=True)
-    assert [model for model, _ in logged(project, "again1:hard")] == ["large", "scripted"]
-    assert trailers(project, "hard") == ["Agent: first", "Model: large"]
-    assert trailers(project, "again1:hard") == [*trailers(project, "hard"), "Repaired-By: other (scripted)"]
+    assert [model for model, _ in logged(project, "hard")] == ["large", "scripted"]
+    assert trailers(project, "hard", 0) == ["Agent: first", "Model: large"]
+    assert trailers(project, "hard") == [*trailers(project, "hard", 0), "Repaired-By: other (scripted)"]
     assert trailers(project, "easy") == ["Agent: first", "Model: small"]
-    assert [job.model for job in project.store.jobs("hard").jobs] == ["large"]
+    assert [job.model for job in project.store.jobs("hard").jobs] == ["large", "scripted"]
     assert switches(messages) == [
         "falling back to first (large): Do hard (the last attempt failed)",
         "falling back to other: Do hard (its work was sent back)",

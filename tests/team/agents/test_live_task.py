@@ -6,6 +6,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+from tessera.landing.lifecycle import held_change
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Report
 from tessera.queue.models import Lease
 from tessera.repository.git.worktrees import TaskBranch
@@ -59,6 +60,7 @@ def test_an_answer_is_delivered_after_a_failed_wake(project: Project, tmp_path: 
         return None
 
     async def work(lease: Lease, context: Context) -> str | None:
+        held_change.hold(context)
         worktree: Any = SimpleNamespace(path=tmp_path, digest_of_changes=lambda _: "digest")
         saved = Checkpoint("claude", "", TaskBranch(path="", branch="", base=""), 0, 0)
         ending = Ending(context, saved, worktree)
@@ -76,6 +78,7 @@ def test_an_answer_is_delivered_after_a_failed_wake(project: Project, tmp_path: 
         session.accepts_wakes = True
         return await watch(task)
 
+    project.store.define_queue("fixes", coding_agents=True)
     project.task("a")
     worker = Worker("fixes", project.store, name="w")
     worker.handles()(work)

@@ -10,7 +10,6 @@ from unittest import mock
 import pytest
 
 from tessera.core.purposes import is_for_person
-from tessera.landing.lifecycle.team_tasks import original_id
 from tessera.repository import blockers, config
 from tessera.team.agents import turn_ending
 from tests.support.team.project import AGENT, Project
@@ -88,9 +87,7 @@ def finished(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Project]:
 def test_a_person_is_told(finished: Project, name: str) -> None:
     task = finished.store.task(name)
     questions = blockers.all_open_questions(finished.store, None)
-    shown = [
-        asked.question for asked in questions if original_id(asked.task_id.removeprefix("land:")) == name
-    ]
+    shown = [asked.question for asked in questions if asked.task_id == name]
     (text,) = [str(task.last_error)] if task.state == "dead" else shown
     assert MISBEHAVIOURS[name][0] in text
 

@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from tessera.changes.steering import attempt_phase
 from tessera.core import retries
 from tessera.core.account_errors import is_outage
 from tessera.landing import gates
@@ -83,7 +84,7 @@ def test_a_retry_cannot_pass_off_abandoned_work(project: Project, workers: Worke
 def test_a_report_survives_a_killed_worker(project: Project, workers: Workers) -> None:
     project.task("a", "write a 1", "report done Added a.", "think", "crash always")
     with project.start("work", "fixes", "--worker", "w", "--agent", AGENT):
-        until(lambda: (project.store.handover("a").checkpoint or {}).get("report"), "the report")
+        until(lambda: attempt_phase(project.store.handover("a").checkpoint) == "reporting", "the report")
     project.store.release("a", project.store.task("a").fencing_token)
 
     workers.work(program=AGENT)

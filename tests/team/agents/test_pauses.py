@@ -58,11 +58,11 @@ def test_each_stage_continues_after_a_night(project: Project, flags: Path) -> No
     )
     project.task("t")
     with project.start("up", "--drain") as team_workers:
-        for name, task_id in (("agent", "t"), ("review", "land:t"), ("check", "land:t")):
+        for name in ("agent", "review", "check"):
             until((flags / name).exists)
             # The check began during the review, so its lease may not have been regained yet.
-            until(lambda task_id=task_id: project.store.task(task_id).state == "leased")
-            with later(project, task_id) as store:
+            until(lambda: project.store.task("t").state == "leased")
+            with later(project, "t") as store:
                 store.reap()
             (flags / f"{name}.go").touch()
         output = team_workers.communicate()[1]
@@ -70,8 +70,8 @@ def test_each_stage_continues_after_a_night(project: Project, flags: Path) -> No
     assert team_workers.returncode == 0, output
     assert project.files() == ["README", "a.txt"]
     assert [(flags / name).read_text() for name in ("agent", "review", "check")] == ["run\n"] * 3
-    tasks = [project.store.task(task_id) for task_id in ("t", "land:t")]
-    assert [(task.attempts, task.failures) for task in tasks] == [(2, 0), (3, 0)]
+    task = project.store.task("t")
+    assert (task.attempts, task.failures) == (5, 0)  # two claims, and three that regain a lease
     entries = project.store.transcript("t").entries
     assert "after the night" in [entry.text for entry in entries]
 

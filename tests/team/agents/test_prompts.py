@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tessera.changes.calls import CALL
-from tessera.changes.names import RETURNED
+from tessera.changes.assignments import ASSIGNMENT
+from tessera.changes.change import RETURNED
 from tessera.core.names import CALL_KIND
 from tessera.plans.identity import SOURCE
 from tests.support.team.agent_dialogue import answer, prompts
@@ -55,10 +55,10 @@ def test_a_new_conversation_hears_who_answered(project: Project, workers: Worker
 def test_a_read_only_run_starts_at_the_commit_of_the_work(project: Project, workers: Workers) -> None:
     workers.task("a", "echo mine > README")
     workers.work()
-    work = {name: project.outputs("a")[0][name] for name in ("branch", "commit", "base")}
+    work = {name: project.round_outputs("a")[0][name] for name in ("branch", "commit", "base")}
     project.commit("README", "conflicting")
     steps = f"> sh test $(git rev-parse HEAD) = {work['commit']}\n> write scratch 1\n> report no_change Fine."
-    brief = {"prompt": steps, CALL: {"is_read_only": True, "after": work}}
+    brief = {"prompt": steps, ASSIGNMENT: {"is_read_only": True, "after": work}}
     project.store.enqueue(queue=QUEUE, kind=CALL_KIND, brief=brief, task_id="review", title="Review")
 
     workers.work({"gates": True}, program=AGENT)
@@ -109,7 +109,7 @@ def test_only_an_untouched_worktree_is_updated_after_an_answer(
 
     workers.work(program=AGENT)
 
-    (output,) = project.outputs("a")
+    (output,) = project.round_outputs("a")
     assert "README" not in output["files"]
     assert (
         ("+newer" in output["diff"]) == ("while you waited" in str(prompts(project, "a"))) == (work == "true")
@@ -128,17 +128,17 @@ def test_the_prompt_says_if_the_plan_is_missing(project: Project, workers: Worke
 def test_a_follow_up_and_its_repair_know_the_order_of_the_work(project: Project, workers: Workers) -> None:
     call: dict[str, object] = {}
     for name in "ab":
-        brief = {"prompt": f"> write {name} 1\n> report done Added {name}.", CALL: call}
+        brief = {"prompt": f"> write {name} 1\n> report done Added {name}.", ASSIGNMENT: call}
         project.store.enqueue(queue=QUEUE, kind=CALL_KIND, brief=brief, task_id=name)
         workers.work(program=AGENT)
         work = {key: project.outputs(name)[0][key] for key in ("branch", "commit", "base")}
         call = {"after": work, "earlier": [name], "prompts": ["First request"]}
-    returned = work | {"task": "b", "times": 1, "summary": "Added b.", "why": "A problem"}
-    project.store.enqueue(queue=QUEUE, kind=CALL_KIND, brief=brief | {RETURNED: returned}, task_id="again1:b")
+    returned = work | {"tasks": ["b"], "summary": "Added b.", "why": "A problem"}
+    project.store.enqueue(queue=QUEUE, kind=CALL_KIND, brief=brief | {RETURNED: returned}, task_id="repair")
 
     workers.work(program=AGENT)
 
     assert "correct what is no longer true" in prompts(project, "b")[0]
-    repair = prompts(project, "again1:b")[0]
+    repair = prompts(project, "repair")[0]
     assert "- Added a.\n- Added b." in repair
     assert repair.index("First request") < repair.index("A problem")

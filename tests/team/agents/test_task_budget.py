@@ -51,9 +51,9 @@ def test_a_refusal_fails_the_task_and_a_retry_starts_a_new_budget(project, worke
     run_rounds(workers, 2, usd=0.5)
     cli.run("answer", "a", "refuse")
     run_rounds(workers, 1, usd=0.5)
-    assert project.store.task("again1:a").state == "dead"
+    assert project.store.task("a").state == "dead"
 
-    workers.scripts(project.store.requeue("again1:a"), "mv broken fixed")
+    workers.scripts(project.store.requeue("a"), "mv broken fixed")
     run_rounds(workers, 1, usd=0.5)
     assert project.holds("main:fixed")
 
