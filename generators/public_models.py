@@ -48,6 +48,7 @@ INTERNAL: Final = ("Initial",)  # marks a default in the models' annotations
 # Public names that are not classes.
 OTHERS: Final = {
     "core": ("NULL", "AnyModel", "EffectClass", "convert", "decode"),
+    "changes": ("AnyEvent",),
     "files": ("OCTETS",),
     "claims": ("ClaimAnswer",),
 }

@@ -63,6 +63,7 @@ def a_task(**changes: Any) -> TaskRow:
         requirement=None,
         cancel_at=None,
         uses=None,
+        own_uses=None,
         lapse=None,
         app_attempts=None,
         budget=None,

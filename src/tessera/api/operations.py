@@ -246,6 +246,19 @@ _ROWS: tuple[Row, ...] = (
         many="queue.submit_and_claim.submits_and_claims", idempotent_with="submits.idempotency_key",
     ),
     Row(
+        "changes.operations.code_change", "AskCodeChange", "StoredChange", "/v1/tasks/{task_id}/code-change",
+        _QUEUE, "tasks show", "GET",
+    ),
+    Row(
+        "changes.operations.code_changes", "AskChanges", "Changes", "/v1/code-changes/list", _ANY, "status",
+        is_query=True,
+    ),
+    Row(
+        "changes.operations.advance_code_change", "AdvanceChange", "Advanced", "/v1/code-changes/advance",
+        "the key that claimed; without a lease, the permissions to cancel the task, or to enqueue it", "up",
+        idempotent_with="fencing_token",
+    ),
+    Row(
         "queue.split.split", "Split", "Children", "/v1/tasks/split",
         "the key that claimed, holding each child's effect class", "split", tool="core",
     ),

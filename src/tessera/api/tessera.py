@@ -18,6 +18,7 @@ from msgspec.structs import asdict
 
 from tessera import models
 from tessera.api.blobs import BlobMethods
+from tessera.api.changes import ChangeMethods
 from tessera.api.claims import LiteMethods
 from tessera.api.durable_tasks import DurableTaskMethods
 from tessera.api.erasure import ErasureMethods
@@ -78,6 +79,7 @@ class Tessera(
     ScheduleMethods,
     LimitMethods,
     HandoverMethods,
+    ChangeMethods,
     DurableTaskMethods,
     StatisticsMethods,
     KeyMethods,
@@ -252,6 +254,7 @@ class Tessera(
         by_recipient: bool = False,
         obstacles: bool = False,
         by_handler: bool = False,
+        all_recipients: bool = False,
     ) -> models.Backlog:
         """Count a queue's unfinished tasks.
 
@@ -261,6 +264,7 @@ class Tessera(
             by_recipient: Also report `recipients` and `only_addressed`, which show whom the tasks are for.
             obstacles: Also count `blocked` and `python_tasks`, which wait for a retry or a Python app.
             by_handler: Also report `unknown_kinds`, which no running worker has a handler for.
+            all_recipients: Also report `unfinished_for`, which includes delayed, waiting and running tasks.
 
         Returns:
             The numbers of `ready`, `leased`, `waiting` (for other tasks) and `parked` tasks.
@@ -272,7 +276,11 @@ class Tessera(
             "backlog",
             name=name,
             **_only_set(
-                outlook=bool(outlook), by_recipient=by_recipient, obstacles=obstacles, by_handler=by_handler
+                outlook=bool(outlook),
+                by_recipient=by_recipient,
+                obstacles=obstacles,
+                by_handler=by_handler,
+                all_recipients=all_recipients,
             ),
         )
 
@@ -631,6 +639,7 @@ class Tessera(
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
         max_attempts: Mapping[str, int] | None = None,
+        only_addressed: Iterable[str] | None = None,
     ) -> models.Lease | None:
         """Lease the next ready task: highest priority first, then oldest.
 
@@ -652,6 +661,7 @@ class Tessera(
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
                 recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
             max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
+            only_addressed: In these queues, claim only the tasks that are for one of `addresses`.
 
         Returns:
             The lease, or None if no task became ready within `wait_seconds`.
@@ -675,6 +685,7 @@ class Tessera(
             addresses=addresses,
             runner=runner,
             max_attempts=max_attempts,
+            only_addressed=only_addressed,
         )
         return response if isinstance(response, models.Lease) else None
 
@@ -691,6 +702,7 @@ class Tessera(
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
         max_attempts: Mapping[str, int] | None = None,
+        only_addressed: Iterable[str] | None = None,
     ) -> models.Lease | models.Empty:
         """Lease the next ready task or, if there is none, return when to try again.
 
@@ -709,6 +721,7 @@ class Tessera(
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
                 recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
             max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
+            only_addressed: In these queues, claim only the tasks that are for one of `addresses`.
 
         Returns:
             The lease, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -725,7 +738,11 @@ class Tessera(
             wait_seconds=wait_seconds,
             **_queue_field(queue),
             **_only_set(
-                handover=handover, addresses=_listed(addresses), runner=runner, max_attempts=max_attempts
+                handover=handover,
+                addresses=_listed(addresses),
+                runner=runner,
+                max_attempts=max_attempts,
+                only_addressed=_listed(only_addressed),
             ),
         )
 
@@ -743,6 +760,7 @@ class Tessera(
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
         max_attempts: Mapping[str, int] | None = None,
+        only_addressed: Iterable[str] | None = None,
     ) -> list[models.Lease]:
         """Lease several ready tasks in one request.
 
@@ -762,6 +780,7 @@ class Tessera(
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
                 recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
             max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
+            only_addressed: In these queues, claim only the tasks that are for one of `addresses`.
 
         Returns:
             The leases. The list is empty if no task became ready within `wait_seconds`.
@@ -781,6 +800,7 @@ class Tessera(
             addresses=addresses,
             runner=runner,
             max_attempts=max_attempts,
+            only_addressed=only_addressed,
         )
         return response.leases if isinstance(response, models.Leases) else []
 
@@ -798,6 +818,7 @@ class Tessera(
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
         max_attempts: Mapping[str, int] | None = None,
+        only_addressed: Iterable[str] | None = None,
     ) -> models.Leases | models.Empty:
         """Lease several ready tasks. If none is ready, return the time to wait before trying again.
 
@@ -817,6 +838,7 @@ class Tessera(
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
                 recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
             max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
+            only_addressed: In these queues, claim only the tasks that are for one of `addresses`.
 
         Returns:
             `Leases`, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -834,7 +856,11 @@ class Tessera(
             wait_seconds=wait_seconds,
             **_queue_field(queue),
             **_only_set(
-                handover=handover, addresses=_listed(addresses), runner=runner, max_attempts=max_attempts
+                handover=handover,
+                addresses=_listed(addresses),
+                runner=runner,
+                max_attempts=max_attempts,
+                only_addressed=_listed(only_addressed),
             ),
         )
 
@@ -1066,6 +1092,7 @@ class Tessera(
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
         max_attempts: Mapping[str, int] | None = None,
+        only_addressed: Iterable[str] | None = None,
     ) -> ReceiptsAndLeases:
         """Submit up to 100 results and lease the next tasks, in one request and one commit.
 
@@ -1088,6 +1115,7 @@ class Tessera(
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
                 recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
             max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
+            only_addressed: In these queues, claim only the tasks that are for one of `addresses`.
 
         Returns:
             A receipt or a `TesseraError` for each submit, and the new leases. If there are no leases, call
@@ -1103,7 +1131,11 @@ class Tessera(
             idempotency_key=idempotency_key,
             **_queue_field(queue),
             **_only_set(
-                handover=handover, addresses=_listed(addresses), runner=runner, max_attempts=max_attempts
+                handover=handover,
+                addresses=_listed(addresses),
+                runner=runner,
+                max_attempts=max_attempts,
+                only_addressed=_listed(only_addressed),
             ),
         )
         results = _with_errors(response.results)

@@ -155,6 +155,12 @@ class Change(Struct, frozen=True, omit_defaults=True):
         return self.work.commit if self.work else None
 
     @property
+    def contest(self) -> str | None:
+        """For one of several competing attempts, the id of the first. A copy of an attempt is none."""
+        attempts = self.assignment.merge.attempts
+        return attempts[0] if self.change_id in attempts else None
+
+    @property
     def unlanded_work(self) -> Work | None:
         """The newest work that has not landed: this round's, or else that from which the round starts."""
         if self.ending is Ending.LANDED:

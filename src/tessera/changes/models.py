@@ -7,13 +7,13 @@ from typing import Annotated
 from msgspec import Meta
 
 from tessera.changes.change import Change, Phase
-from tessera.changes.events import AnyEvent
+from tessera.changes.events import AnyEvent as AnyEvent
 from tessera.core.limits import PAGE_MAX
-from tessera.core.models import NULL, After, Answer, Document, KnownId, Limit, Model, Name, Token
+from tessera.core.models import NULL, After, Answer, Document, KnownId, Limit, Listing, Model, Name, Token
 from tessera.queue.models import Receipt, TaskView
 
 
-class AskChange(Model, frozen=True):
+class AskCodeChange(Model, frozen=True):
     """A request for one change, by the id of any of its tasks."""
 
     task_id: KnownId
@@ -81,7 +81,7 @@ class StoredChange(Answer, frozen=True):
         return self.task.state in ("done", "dead", "cancelled")
 
 
-class Changes(Answer, frozen=True):
+class Changes(Listing, frozen=True):
     """A page of changes. Pass `next` as `after` for the following page."""
 
     changes: list[StoredChange]

@@ -19,3 +19,36 @@ class Prerequisite(Row, frozen=True):
 
     dependent: int
     dependency: int
+
+
+class ChangeRow(Row, frozen=True):
+    """The stored state of the change that the task `task_id` has. `records.py` converts it."""
+
+    task_id: str
+    change_id: str
+    phase: str
+    round: int
+    commit_id: str | None
+    ending: str | None
+    contest: str | None
+    picked_parks: int | None
+    details: str
+
+
+class RoundRow(Row, frozen=True):
+    """One round of the change that the task `task_id` has. After a retry, it `ran_in` an earlier task.
+
+    `worker` and `key_id` ran the agent. The tokens are those of the leases that reported an event.
+    """
+
+    task_id: str
+    number: int
+    ran_in: str
+    worker: str | None = None
+    key_id: str | None = None
+    agent_token: int | None = None
+    landing_token: int | None = None
+    why: str | None = None
+    agent: str | None = None
+    landing: str | None = None
+    output: str | None = None

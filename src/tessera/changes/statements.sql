@@ -26,3 +26,60 @@ where d.is_child = 0 limit :limit;
 select b.serial, cast(b.brief as blob) as text
 from json_each(:serials) j cross join briefs b on b.serial = j.value::bigint
 where length(b.brief) <= :chars;
+
+-- name: code_changes_of
+-- row: ChangeRow
+-- Get the stored changes of the tasks in `serials` (a JSON array).
+select t.task_id, c.change_id, c.phase, c.round, c.commit_id, c.ending, c.contest, c.picked_parks, c.details
+from json_each(:serials) j cross join code_changes c on c.serial = j.value::bigint cross join tasks t on t.serial = c.serial;
+
+-- name: code_changes_page
+-- row: Scalar
+-- List the serials of the tasks that have a stored change, oldest first. `queues` and `states` are JSON arrays of numbers.
+select c.serial as value from code_changes c
+where c.serial > :after and (
+  select 1 from tasks t where t.serial = c.serial and t.queue + 0 in integers(:queues) and t.state + 0 in integers(:states)) = 1
+order by c.serial limit :limit;
+
+-- name: code_rounds_of
+-- row: RoundRow
+-- List the rounds of the tasks in `serials` (a JSON array), oldest first.
+select t.task_id, r.number, r.task_id as ran_in, r.worker, r.key_id, r.agent_token, r.landing_token, r.why, r.agent,
+  r.landing, r.output
+from json_each(:serials) j cross join code_rounds r on r.serial = j.value::bigint cross join tasks t on t.serial = r.serial
+order by r.serial, r.number;
+
+-- name: save_code_change
+-- Store the state of a task's change.
+insert into code_changes (serial, change_id, phase, round, commit_id, ending, contest, picked_parks, details)
+values ((select serial from tasks where task_id = :task_id), :change_id, :phase, :round, :commit_id, :ending, :contest,
+        :picked_parks, :details)
+on conflict (serial) do update set change_id = excluded.change_id, phase = excluded.phase, round = excluded.round,
+  commit_id = excluded.commit_id, ending = excluded.ending, contest = excluded.contest,
+  picked_parks = excluded.picked_parks, details = excluded.details;
+
+-- name: save_code_round
+-- Store a round of a task's change.
+insert into code_rounds (serial, number, task_id, worker, key_id, agent_token, landing_token, why, agent, landing, output)
+values ((select serial from tasks where task_id = :task_id), :number, :ran_in, :worker, :key_id, :agent_token,
+        :landing_token, :why, :agent, :landing, :output)
+on conflict (serial, number) do update set task_id = excluded.task_id, worker = excluded.worker, key_id = excluded.key_id,
+  agent_token = excluded.agent_token, landing_token = excluded.landing_token, why = excluded.why, agent = excluded.agent,
+  landing = excluded.landing, output = excluded.output;
+
+-- name: inherit_code_changes
+-- Copy the changes of failed and cancelled tasks to their successors, without an ending. `rows` is a JSON array of
+-- [successor's id, source's serial].
+insert into code_changes (serial, change_id, phase, round, commit_id, contest, details)
+select t.serial, c.change_id, c.phase, c.round, c.commit_id, c.contest, c.details
+from json_rows(:rows) j cross join code_changes c on c.serial = cast(j.value ->> 1 as bigint)
+  cross join tasks s on s.serial = c.serial cross join tasks t on t.task_id = j.value ->> 0
+where s.state + 0 <> 3;
+
+-- name: inherit_code_rounds
+-- Copy the rounds of failed and cancelled tasks to their successors. `rows` is as above.
+insert into code_rounds (serial, number, task_id, worker, key_id, why, agent, landing, output)
+select t.serial, r.number, r.task_id, r.worker, r.key_id, r.why, r.agent, r.landing, r.output
+from json_rows(:rows) j cross join code_rounds r on r.serial = cast(j.value ->> 1 as bigint)
+  cross join tasks s on s.serial = r.serial cross join tasks t on t.task_id = j.value ->> 0
+where s.state + 0 <> 3;

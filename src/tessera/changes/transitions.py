@@ -83,6 +83,16 @@ def advance(change: Change, event: AnyEvent) -> Step:
     raise InvalidState(f"this event cannot happen while {change.change_id} is {change.phase}")
 
 
+def restarted(change: Change) -> Change:
+    """Return the state of a change that is retried from scratch. A follow-up keeps what it was asked to do."""
+    first = Change(change.change_id, change.assignment, author=change.author, follows=change.follows)
+    requests = change.returned.requests if change.follows and change.returned else ()
+    if not requests:
+        return first
+    returned = Returned("", NO_WORK.commit, why=requests[-1], causes=(Cause.REDO,), requests=requests)
+    return replace(first, returned=returned)
+
+
 def _submitted(change: Change, event: Submitted) -> Step:
     submitted = replace(change, work=event.work, author=event.author or change.author)
     if event.lands:

@@ -38,6 +38,12 @@ def is_needed(labels: Mapping[str, str], task_ids: Iterable[str]) -> bool:
     return not ordinary_digests or set(ordinary_digests).isdisjoint(map(_digest, task_ids))
 
 
+def with_one_less(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return the labels of a marked task that has lost a dependency on purpose."""
+    others = labels[LABEL].split(":")[2:]
+    return {**labels, LABEL: ":".join((f"succeeded:{count(labels) - 1}", *others))}
+
+
 def without_mark(labels: Mapping[str, str]) -> dict[str, str]:
     """Return the labels for a task that does not have the same dependencies."""
     return {key: value for key, value in labels.items() if key != LABEL or not count(labels)}

@@ -38,7 +38,8 @@ def _rules() -> dict[int, tuple[int, int]]:
             rules[event] = previous | source, possible | _BIT[STATES[after]]
     leased = _BIT[STATES[LEASED]]
     failing = _BIT[_FAILING]
-    rules["heartbeat"] = rules["renewed"] = rules["failures_reset"] = leased, leased
+    rules["heartbeat"] = rules["renewed"] = leased, leased
+    rules["failures_reset"] = _ANY_STATE, _ANY_STATE
     rules["lease_lapsed"] = leased, failing
     rules["submitted"] = leased, _BIT[STATES[DONE]] | failing
     rules["imported"] = _BIT[_NOTHING], sum(_BIT[state] for state in STATES)
@@ -177,6 +178,9 @@ class Audit:
         """Check that an event is a valid transition, and apply it to the task's history."""
         before, after = _RULES[event.type]
         name = EVENT_TYPES[event.type]
+        if name == "failures_reset":  # the task keeps its state
+            history.failures = 0
+            return
         if self._removed and history.possible == _BIT[_NOTHING] and not before & history.possible:
             history.is_truncated = True
             history.possible = before
@@ -187,8 +191,6 @@ class Audit:
             )
         if event.type in _FAILURES and history.possible & _MAY_FAIL:
             history.failures += 1
-        if name == "failures_reset":
-            history.failures = 0
         history.possible = after
         history.imported = history.imported or event.type == _IMPORTED
         history.is_successor = history.is_successor or event.type == _REQUEUED

@@ -241,6 +241,7 @@ class Tasks:
             parked_by=entry.parked_by if parked else None,
             last_error=entry.last_error,
             cancel_reason=entry.cancel_reason,
+            own_uses=None,
             uses=resources.uses_in_queue(self._tx, queue, resources.encode(entry.uses, entry.alone), labels),
             labels=labels,
             **dict(zip(tasks.FACT_NAMES, tasks.fact_values(entry), strict=True)),

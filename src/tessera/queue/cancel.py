@@ -2,10 +2,10 @@
 
 `lifecycle/endings.py` finds and cancels those relatives.
 
-A *landing* is a task of the merge queue, which adds an agent's commit to the target branch. Cancelling one
-races with that move of the branch, because git and the store share no transaction. A landing therefore first
-announces the move in its checkpoint (its saved state), which needs its lease. If the cancellation commits
-first, the announcement fails, and the branch stays. Otherwise the cancellation is rejected.
+The merge worker adds an agent's commit to the target branch. Cancelling the task races with that move of the
+branch, because git and the store share no transaction. The worker therefore first announces the move in the
+task's checkpoint (its saved state), which needs the lease. If the cancellation commits first, the
+announcement fails, and the branch stays. Otherwise the cancellation is rejected.
 """
 
 from __future__ import annotations
@@ -18,7 +18,6 @@ from tessera.access.grants import Caller, require_effect_class
 from tessera.core.documents import lenient
 from tessera.core.errors import InvalidState
 from tessera.core.limits import REASON_BYTES_MAX
-from tessera.core.names import LANDING_KIND
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, LEASED, STATE_WORDS
 from tessera.core.text import text_sizes
@@ -28,7 +27,7 @@ from tessera.queue.rows import TaskRow
 from tessera.queue.state import tasks, transitions
 from tessera.storage.port import Transaction
 
-KEY: Final = "move"  # in a landing's checkpoint
+KEY: Final = "move"  # in the merge worker's checkpoint
 
 
 def cancel(tx: Transaction, runtime: Runtime, caller: Caller, request: Cancel) -> TaskView:
@@ -63,13 +62,13 @@ class Move(Struct, frozen=True):
 
 
 def move_in(checkpoint: Any) -> Move | None:
-    """Return the move in a landing's checkpoint, unless it is known not to have happened."""
+    """Return the move in a task's checkpoint, unless it is known not to have happened."""
     return lenient.convert(checkpoint, Move, key=KEY)
 
 
 def require_not_moving(tx: Transaction, task: TaskRow) -> None:
-    """Raise `InvalidState` if a task is a landing whose live lease has announced a move."""
-    if task.kind != LANDING_KIND or task.state != LEASED or (task.expires_at or 0) <= tx.now:
+    """Raise `InvalidState` if a task's live lease has announced a move."""
+    if task.state != LEASED or (task.expires_at or 0) <= tx.now:
         return
     progress = tx.one("progress_of", serial=task.serial)
     move = move_in(lenient.decode(progress.checkpoint, dict)) if progress else None

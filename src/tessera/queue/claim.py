@@ -28,6 +28,7 @@ from tessera.queue.claiming.candidates import (
     CandidateTasks,
     LimitCapacity,
     addresses_of,
+    only_addressed_in,
     retry_after,
     tasks_wanted,
 )
@@ -112,6 +113,7 @@ def claimable(tx: Transaction, runtime: Runtime, caller: Caller, request: ListCl
         kinds=request.kinds,
         effect_classes=request.effect_classes,
         addresses=request.addresses,
+        only_addressed=request.only_addressed,
         runner=request.runner,
         limit=request.limit,
     )
@@ -121,7 +123,7 @@ def claimable(tx: Transaction, runtime: Runtime, caller: Caller, request: ListCl
     claimable_tasks: list[ClaimableTask] = []
     for queue in queues:
         ready = [] if queue.paused else candidates.first(queue, filters, caller, as_claim)
-        _require_needed_work(tx, ready, request.runner)
+        _require_needed_work(tx, ready)
         claimable_tasks += (ClaimableTask(queue.name, task.task_id, task.attempts) for task in ready)
     runtime.crash_point("claimable.read")
 
@@ -223,6 +225,7 @@ def _decide(
         request.kinds,
         request.effect_classes,
         request.addresses,
+        request.only_addressed,
     )
     if group.last_checked is None or group.last_checked[0] != signature:
         queues, filters = _permitted_sources(tx, caller, request)
@@ -235,9 +238,9 @@ def _decide(
         if existing:
             return existing
     chosen = _choose(runtime, caller, request, queues, filters, group.candidates)
-    _require_needed_work(tx, (task for task, _ in chosen), request.runner)
+    _require_needed_work(tx, (task for task, _ in chosen))
     _require_attempts(chosen, request)
-    budgets.require_unspent(tx, (task for task, _ in chosen))
+    budgets.require_unspent(tx, (task for task, _ in chosen if task.own_uses is None))
     intact_briefs = group.candidates.intact_briefs
     assigned = [
         _assign(tx, caller, request, task, queue, intact_briefs.get(task.serial)) for task, queue in chosen
@@ -343,12 +346,14 @@ def _with_handover(
     return structs.replace(contents, handover=handover.of_task(tx, queue, leased, instructions)), shown
 
 
-def _require_needed_work(tx: Transaction, chosen: Iterable[TaskRow], runner: object) -> None:
+def _require_needed_work(tx: Transaction, chosen: Iterable[TaskRow]) -> None:
     """Raise `Overdue` if a chosen task lists another one in `needs` that has not succeeded."""
-    if marked := [task for task in chosen if task.labels and blocked_tasks.is_marked(task)]:
+    if marked := [
+        task for task in chosen if task.labels and blocked_tasks.is_marked(task) and not task.own_uses
+    ]:
         from tessera.queue.claiming import needed_work  # imported lazily: most claims need nothing
 
-        needed_work.require_done(tx, marked, has_landings=runner != "swarm")
+        needed_work.require_done(tx, marked)
 
 
 def _write(tx: Transaction, assignments: list[Assignment]) -> None:
@@ -389,7 +394,11 @@ def _permitted_sources(tx: Transaction, caller: Caller, request: Claim) -> Sourc
 
 def _filters(caller: Caller, request: Claim) -> Filters:
     kinds, effects = may_claim(caller, request)
-    return Filters(_json_or_none(kinds), _json_or_none(effects), addresses_of(request))
+    if request.only_addressed and not request.addresses:
+        raise InvalidRequest("only_addressed: the worker would get no tasks: also set `addresses`")
+    return Filters(
+        _json_or_none(kinds), _json_or_none(effects), addresses_of(request), only_addressed_in(request)
+    )
 
 
 def _response(request: Claim, outcome: list[Assignment] | list[Lease]) -> Lease | Leases:

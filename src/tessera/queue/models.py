@@ -76,6 +76,7 @@ class QueueConfig(Answer, frozen=True):
     turns_by: str | UnsetType = UNSET
     pinned: list[str] | UnsetType = UNSET
     """The settings that were explicitly set to their default value, so that an app does not replace it."""
+    coding_agents: bool | UnsetType = UNSET
 
 
 AfterResource = Annotated[str, Meta(max_length=200)]
@@ -114,6 +115,8 @@ class DefineQueue(Model, frozen=True):
     turns_by: Annotated[Name, Initial(None)] | UnsetType | None = UNSET
     """A label, such as `tenant`, whose values take turns. This applies to new tasks of equal priority. If it
     is null, they are claimed oldest first."""
+    coding_agents: Annotated[bool, Initial(False)] | UnsetType = UNSET
+    """Whether its tasks are changes for coding agents. A team sets this for its queue."""
 
 
 class QueueRef(Model, frozen=True):
@@ -133,6 +136,8 @@ class AskBacklog(QueueRef, frozen=True):
     """Also count `blocked`, `python_tasks` and `python_kinds`."""
     by_handler: bool = False
     """Also report `unknown_kinds`."""
+    all_recipients: bool = False
+    """Also report `unfinished_for`."""
 
 
 class Backlog(Answer, frozen=True):
@@ -173,6 +178,8 @@ class Backlog(Answer, frozen=True):
     """True if every `ready` task has one of the `unknown_kinds`."""
     python_kinds: dict[str, int] | UnsetType = UNSET
     """Counts by kind of an app's other `ready` tasks, which a command gets only if it names their kind."""
+    unfinished_for: dict[str, int] | UnsetType = UNSET
+    """Counts by recipient of all unfinished tasks that have one. A task's route counts as its recipient."""
 
 
 class DefineLimit(Model, frozen=True):
@@ -551,6 +558,8 @@ class TaskView(Answer, frozen=True):
     """The task's labels, if it has any."""
     layout: str | UnsetType = UNSET
     """The key order and time zones of a Python task's arguments, if `brief` does not show them."""
+    route: str | UnsetType = UNSET
+    """The address of the only workers that can claim it now, if it was handed on, such as a merge worker's."""
 
 
 class Tasks(Listing, frozen=True):
@@ -579,10 +588,11 @@ class _Claimant(Model, frozen=True, kw_only=True):
     runner: Literal["program", "swarm", "app"] | UnsetType | None = UNSET
     """Set by a worker that runs a command or an agent. It gets no Python task that has recorded steps.
     Without `kinds`, it gets no task of a Python app at all.
-    A "swarm" also gets a task whose needed work is done but has not landed, and waits for that itself.
     A Python "app" instead gets an app's defaults for the queue settings that no person has chosen."""
     max_attempts: Annotated[dict[Name, Attempts], Meta(max_length=KINDS_PER_CLAIM_MAX)] | UnsetType = UNSET
     """For an "app": the attempts, including crashed ones, that these kinds get in place of the queue's."""
+    only_addressed: QueueNames | UnsetType = UNSET
+    """In these queues, the worker gets only the tasks that are for one of its `addresses`."""
 
 
 class Claim(_Claimant, frozen=True):

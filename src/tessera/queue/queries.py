@@ -213,6 +213,8 @@ def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBackl
         counts = replace(
             counts, recipients=resources.ready_counts_by_recipient(tx, queue), only_addressed=only_addressed
         )
+    if request.all_recipients:
+        counts = replace(counts, unfinished_for=resources.unfinished_counts_by_recipient(tx, queue))
     if request.obstacles:
         python_tasks, python_kinds = _python_tasks(tx, queue) if row.ready else (0, {})
         counts = replace(

@@ -122,6 +122,7 @@ class PortableColumns(TaskFacts, frozen=True):
     cancel_reason: str | None
     cancel_at: int | None
     uses: str | None  # in the format of `queue/limits/resources.py`
+    own_uses: str | None  # set while it is routed; see `queue/state/routes.py`
     labels: str | None  # in the format of `core/text/label_text.py`
 
 
@@ -266,6 +267,13 @@ class ListedTask(Row, frozen=True):
     serial: int
     task_id: str
     requeued_from: int | None
+
+
+class RelativeRow(ListedTask, frozen=True):
+    """A child or a dependency of the task whose serial is `owner`."""
+
+    owner: int
+    is_child: int
 
 
 class BriefRow(Row, frozen=True):

@@ -27,7 +27,7 @@ from tessera.queue.lifecycle import leases
 from tessera.queue.limits import resources, task_groups
 from tessera.queue.models import Child, Children, FanOut, Split
 from tessera.queue.rows import QueueRow, RequirementRow, TaskRow
-from tessera.queue.state import briefs, new_tasks, removed_tasks, tasks, transitions
+from tessera.queue.state import briefs, new_tasks, removed_tasks, routes, tasks, transitions
 from tessera.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
@@ -200,7 +200,7 @@ def _uses(parent: TaskRow, child: Child) -> str | None:
     A child that specifies no resources inherits those of its parent.
     """
     if child.uses is None and child.alone is None:
-        return parent.uses
+        return routes.own_uses(parent)
     return resources.encode(child.uses or [], child.alone or [])
 
 

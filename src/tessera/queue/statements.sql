@@ -599,6 +599,10 @@ update tasks set queue = :queue, lane = (select lane from lanes where queue = :q
   uses = :uses, lapse = null, revision = :revision
 where serial = :serial and revision = :revision - 1;
 
+-- name: route_task
+-- Save who can claim a task, and in which order. The caller also saves or inserts its row.
+update tasks set uses = :uses, own_uses = :own_uses, labels = :labels, priority = :priority where task_id = :task_id;
+
 -- name: promote_tasks
 -- Make the delayed tasks in `serials` (a JSON array) claimable.
 update tasks set due = null, revision = revision + 1
@@ -772,14 +776,6 @@ from task_deps d cross join tasks t on t.serial = d.dependency cross join lanes 
   left join results r on r.result = (select max(result) from results where serial = t.serial and ok = 1)
 where d.dependent = :serial and d.is_child = 0 order by t.serial;
 
--- name: outcomes_named
--- row: OutcomeRow
--- Get the tasks in `task_ids` (a JSON array) with their latest successful output.
-select t.task_id, l.kind, t.state, cast(r.output as blob) as output, cast(r.error as blob) as error,
-  r.sha256, r.result, r.fencing_token, t.serial, t.requeued_from
-from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join lanes l on l.lane = t.lane
-  left join results r on r.result = (select max(result) from results where serial = t.serial and ok = 1);
-
 -- name: dependents_of
 -- row: FailedLink
 -- List the tasks that depend on those in `serials` (a JSON array), newest dependency first.
@@ -858,6 +854,16 @@ order by 1;
 -- List a task's dependencies, oldest first.
 select t.serial, t.task_id, t.requeued_from from task_deps d cross join tasks t on t.serial = d.dependency
 where d.dependent = :serial and d.is_child = 0 order by t.serial;
+
+-- name: relatives_of_tasks
+-- row: RelativeRow
+-- List the own and inherited children and the dependencies of the tasks in `serials` (a JSON array), oldest first.
+select t.serial, t.task_id, t.requeued_from, t.parent as owner, 1::bigint as is_child
+from json_each(:serials) j cross join tasks t on t.parent = j.value::bigint
+union all
+select t.serial, t.task_id, t.requeued_from, d.dependent, d.is_child
+from json_each(:serials) j cross join task_deps d on d.dependent = j.value::bigint cross join tasks t on t.serial = d.dependency
+order by 1;
 
 -- name: removal_has_begun
 -- row: Scalar

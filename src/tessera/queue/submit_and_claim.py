@@ -89,6 +89,7 @@ def claim_of(request: SubmitAndClaim) -> ClaimBatch:
         handover=request.handover,
         limit=request.limit,
         addresses=request.addresses,
+        only_addressed=request.only_addressed,
         runner=request.runner,
         max_attempts=request.max_attempts,
     )

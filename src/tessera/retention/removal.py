@@ -22,7 +22,6 @@ from msgspec import DecodeError, Struct, json
 
 from tessera.access.grants import Caller, require_admin
 from tessera.access.guard import Guarded
-from tessera.changes.names import derived_id, next_round_id, with_landings
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import REMOVED_ROWS_PAGE, REMOVED_STEPS_PAGE, REMOVED_TASKS_PAGE
 from tessera.core.models import Nothing
@@ -464,8 +463,6 @@ class NeededTasks:
         self.lineages = Lineages(tx)
         periods = sweeps.periods(tx)
         queues = tx.all("all_queues")
-        coding_queue_names = with_landings({queue.name for queue in queues})
-        self._coding_queues = {queue.queue for queue in queues if queue.name in coding_queue_names}
         # Per queue, the time up to which finished tasks have expired.
         self.cutoffs = {
             queue.queue: tx.now - keep_us
@@ -495,9 +492,6 @@ class NeededTasks:
         if not tasks:
             return set()
         needed = self.outputs(tasks)
-        needed |= _continued_in_later_round(
-            self._tx, [task for task in tasks if task.queue in self._coding_queues]
-        )
         cancelled = numbered(self._tx, (task.serial for task in tasks if task.state == CANCELLED))
         needed.update(lineages.survivors(self._tx, cancelled.values()))  # their ids still lead somewhere
         serials = json_text([task.serial for task in tasks])
@@ -555,24 +549,3 @@ def crashed_originals(tx: Transaction, tasks: Sequence[EndedTask]) -> dict[str, 
             task_ids.add(json.decode(row.value, type=_CleanupMarker).task_id)
     originals = named(tx, task_ids).values()
     return {cleanup_id(row.task_id): row.serial for row in originals if row.state == DEAD}
-
-
-def _continued_in_later_round(tx: Transaction, tasks: Sequence[EndedTask]) -> set[int]:
-    """Return the serials of the coding tasks whose work continues in an unfinished task.
-
-    That is a later round (another pass of an agent), or the landing (merge task) of a later round. Such a
-    task must stay: the user knows it by the id of its first round, and its budget counts the costs of every
-    round.
-    """
-    serials = set()
-    later_rounds = {next_round_id(task.task_id): task.serial for task in tasks}
-    while later_rounds:
-        first_round_of = later_rounds | {
-            derived_id("land", task_id): serial for task_id, serial in later_rounds.items()
-        }
-        existing = named(tx, first_round_of.keys())
-        serials |= {first_round_of[task_id] for task_id, row in existing.items() if row.state not in ENDED}
-        later_rounds = {
-            next_round_id(task_id): serial for task_id, serial in later_rounds.items() if task_id in existing
-        }
-    return serials

@@ -8,7 +8,7 @@ and relatives were in its row. An *owner* keeps one such fact:
 - `label KEY=VALUE`: the task had this label.
 - `ancestor TASK_ID`: it was a descendant of that task.
 - `retry TASK_ID`: it was in the same lineage (chain of requeues) as that task.
-- `outcome JSON`: how a landing (a task that merges a branch) ended, or `{}` for a failed task of a plan.
+- `outcome JSON`: how a coding task ended, or `{}` if it has failed or was simply cancelled.
   `queue/state/removed_tasks.py` reads it.
 
 Why: docs/decisions/retention.md#what-is-removed-with-a-task
@@ -20,11 +20,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from types import SimpleNamespace
 from typing import Final
 
-from tessera.changes import stored
-from tessera.changes.names import LANDING_QUEUE_SUFFIX, PLAN_ID_PREFIX, round_of
-from tessera.changes.stored import remains_of
+from tessera.changes import reading, records
+from tessera.changes.change import Change
 from tessera.core.canonical_json import json_text
-from tessera.core.documents import lenient
 from tessera.core.grouping import group_by
 from tessera.core.states import DONE, ENDED
 from tessera.monitoring.alerts.details import alerts_quoting, remove_quotes
@@ -171,16 +169,24 @@ def owners_to_keep(tx: Transaction, tasks: Sequence[EndedTask], lineages: Lineag
 
 def _outcomes(tx: Transaction, tasks: Sequence[EndedTask]) -> Iterator[Owner]:
     """Yield the facts from which `tessera up` determines whether a plan's item was done."""
-    landing_queues = {row.queue for row in tx.all("all_queues") if row.name.endswith(LANDING_QUEUE_SUFFIX)}
-    landings = [task.serial for task in tasks if task.queue in landing_queues and task.state == DONE]
-    rows = tx.all("last_outputs", serials=json_text(landings)) if landings else []
-    outcomes = {row.serial: stored.outcome_in(lenient.decode(row.text, object)) for row in rows}
-    for task in tasks:
-        is_plan_item_or_rework = task.task_id.startswith(PLAN_ID_PREFIX) or round_of(task.task_id)[0]
-        if task.queue in landing_queues or (is_plan_item_or_rework and task.state != DONE):
-            fact = removed_tasks.OUTCOME_FACT + json_text(remains_of(outcomes.get(task.serial)))
+    coding = reading.coding_queues(tx)
+    ended = [task for task in tasks if task.queue in coding]
+    rows = tx.all("code_changes_of", serials=serials_of(ended)) if ended else []
+    changes = {row.task_id: records.change_in(row) for row in rows}
+    for task in ended:
+        if task.task_id in changes or task.state != DONE:
+            fact = removed_tasks.OUTCOME_FACT + json_text(_remains_of(changes.get(task.task_id)))
             if len(fact) <= _OWNER_CHARS_MAX:
                 yield Owner(task.task_id, fact)
+
+
+def _remains_of(change: Change | None) -> dict[str, str | None]:
+    """Return the part of a change that outlives it. It has no text of a person or an agent."""
+    if change is None or change.ending is None:
+        return {}
+    if landed := change.landed:
+        return {"landed": landed.landed, "into": landed.into, "pushed_to": landed.pushed_to}
+    return {"ending": change.ending.value}
 
 
 def with_remains(tx: Transaction, task_ids: Iterable[str]) -> set[str]:

@@ -65,9 +65,15 @@ WAITER_GROUPS_PER_TICK: Final = 64  # groups of identical waiting claims that ar
 
 log = get_logger("tessera.service")
 AttemptClaim = Callable[[], Awaitable[Any]]
-# Identifies the claims that accept the same tasks: (queues, kinds, effect classes, addresses, runner).
+# Identifies the claims that accept the same tasks: (queues, kinds, effect classes, addresses, runner, and
+# the queues in which they take only addressed tasks).
 Group = tuple[
-    tuple[str, ...], tuple[object, ...] | None, tuple[object, ...] | None, tuple[str, ...], str | None
+    tuple[str, ...],
+    tuple[object, ...] | None,
+    tuple[object, ...] | None,
+    tuple[str, ...],
+    str | None,
+    frozenset[str],
 ]
 
 
@@ -509,6 +515,7 @@ def _group_of(caller: Caller, params: Claim) -> Group:
         None if effects is None else tuple(effects),
         candidates.addresses_of(params),
         params.runner or None,
+        candidates.only_addressed_in(params),
     )
 
 

@@ -28,7 +28,7 @@ from tessera.worker.batches import TRANSIENT_ERRORS
 from tessera.worker.context import AttemptState, Context
 from tessera.worker.held_lease import HeldLease, LeaseStatus
 from tessera.worker.lease_ending import LeaseEnding
-from tessera.worker.outcomes import Failed, Park, Release, Split, Stopped, Suspend, Unfit
+from tessera.worker.outcomes import Failed, HandOn, Park, Release, Split, Stopped, Suspend, Unfit
 from tessera.worker.reports import Report
 from tessera.worker.slots import Slot
 
@@ -373,6 +373,8 @@ class Attempt:
             case Suspend(fields, word, reason):
                 sleep = Release(fields["wake_in"] or 0, reason=reason) if word == reports.RELEASED else None
                 return self._transition(self._ending.suspend(fields), word, sleep)
+            case HandOn():
+                return self._hand_on(outcome)
             case errors.StaleLease():  # raised by the handler's own store call or by `Context.check`
                 raise outcome
             case BaseException():
@@ -400,6 +402,16 @@ class Attempt:
                 return await self._submit_failure(why)
             return await self._submit_invalid(why, "correct the handler")
         return self._report(word, "" if release is None else _describe(release))
+
+    async def _hand_on(self, outcome: HandOn) -> Report:
+        try:
+            advanced = await self._ending.hand_on(outcome)
+        except (errors.InvalidRequest, errors.InvalidState) as rejection:
+            why = f"the task could not be {reports.HANDED_ON}: {rejection.detail}"
+            return await self._submit_failure(why, retry=False)
+        if advanced.receipt is not None:
+            return self._report(reports.DONE, receipt=advanced.receipt)
+        return self._report(reports.CANCELLED if advanced.state == "cancelled" else reports.HANDED_ON)
 
     async def _submit_success(self, output: Any) -> Report:
         try:

@@ -89,6 +89,7 @@ class Settings(Struct, frozen=True):
     poll_seconds: float
     grace_seconds: float
     addresses: tuple[str, ...] = ()
+    only_addressed: tuple[str, ...] = ()  # the queues in which it takes only the tasks for its addresses
     once: bool = False  # exit after one task
     drain: bool = False  # exit when the queues are empty
     claim_once: bool = False  # claim once without waiting, process the task if there is one, and exit
@@ -138,6 +139,7 @@ class WorkerRun:
             "kinds": self._kinds,
             "effect_classes": settings.effect_classes,
             **({"addresses": settings.addresses} if settings.addresses else {}),
+            **({"only_addressed": settings.only_addressed} if settings.only_addressed else {}),
             **({"runner": settings.runner} if settings.runner else {}),
             **({"max_attempts": settings.app.max_attempts} if settings.app else {}),
             **({"handover": True} if settings.handover else {}),
@@ -473,6 +475,7 @@ class WorkerRun:
             "wait_seconds": wait_seconds,
             "handover": settings.handover,
             "addresses": settings.addresses,
+            "only_addressed": settings.only_addressed,
             "runner": settings.runner,
             "max_attempts": settings.app and settings.app.max_attempts,
         }
@@ -654,7 +657,8 @@ class WorkerRun:
         settings = self._settings
         if isinstance(response, Empty) and response.retry_after_seconds > max(1, settings.poll_seconds):
             transport = cast("LoopTransport", self._async_store.door)
-            line.join((self._wanted_kinds(), settings.effect_classes, transport.key_id, *settings.addresses))
+            names = (*settings.addresses, *settings.only_addressed)
+            line.join((self._wanted_kinds(), settings.effect_classes, transport.key_id, *names))
         else:
             line.leave()
 
@@ -666,6 +670,9 @@ class WorkerRun:
         if counts is None:
             return True
         draining = self._draining
+        counts = await self._unless_stopped(draining.without_others(counts, self._settings.only_addressed))
+        if counts is None:
+            return True
         if draining.has_leases(counts):
             return False
         if await self._unless_stopped(draining.is_all_addressed(counts)):

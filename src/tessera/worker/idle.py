@@ -10,14 +10,14 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from difflib import get_close_matches
 from hashlib import sha256
-from itertools import product
 from math import inf
 from typing import Final
+
+from msgspec.structs import replace
 
 from tessera.client import AsyncTessera
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
-from tessera.core.task_addresses import RECIPIENT
 from tessera.core.timestamps import instant_us, moment
 from tessera.queue.models import Backlog, Counts, Lease, QueueCounts
 from tessera.storage.port import CommitSummary, IdleWorker, NotifyingLoopWrites
@@ -203,6 +203,13 @@ class Draining:
         self._reported_until = ""
         self._reported: set[str] = set()
 
+    async def without_others(self, counts: Counts, only_addressed: Sequence[str]) -> Counts:
+        """Return `counts` without those of the queues `only_addressed` that have no task for this worker."""
+        foreign = [name for name in only_addressed if not await self._has_own_tasks(name)]
+        return replace(
+            counts, queues={name: each for name, each in counts.queues.items() if name not in foreign}
+        )
+
     def has_leases(self, counts: Counts) -> bool:
         """Return True if a task in the worker's queues is running."""
         return any(queue.leased for queue in self._own(counts).values())
@@ -312,12 +319,11 @@ class Draining:
         return counts.items() <= after.queues.items()
 
     async def _has_own_tasks(self, queue: str) -> bool:
-        """Return True if a queued, delayed or waiting task is addressed to this worker."""
-        for address, state in product(self._addresses, ("ready", "waiting")):
-            page = await self._store.tasks(queue, state, labels={RECIPIENT: address}, limit=1)
-            if page.tasks:
-                return True
-        return False
+        """Return True if an unfinished task is addressed or routed to this worker."""
+        if not self._addresses:
+            return False
+        backlog = await self._store.backlog(queue, all_recipients=True)
+        return any(address in self._addresses for address in backlog.unfinished_for or ())
 
     def _own(self, counts: Counts) -> dict[str, QueueCounts]:
         """Return the counts of this worker's queues, by name."""

@@ -18,7 +18,7 @@ from tessera.core import errors
 from tessera.core.names import LAPSED
 from tessera.worker import lease_state
 from tessera.worker.held_lease import HEARTBEAT_TIMEOUT_SECONDS_MIN, QUERY_SECONDS, HeldLease, is_verdict
-from tessera.worker.outcomes import Release
+from tessera.worker.outcomes import HandOn, Release
 from tessera.worker.reports import log
 from tessera.worker.slots import Slot
 
@@ -42,6 +42,7 @@ class LeaseEnding:
         self._checks = 0  # how often the request was found unanswered
         self._sender: asyncio.Task[Any] | None = None  # None once its time is up
         self._was_cancelled = False
+        self._was_redirected = False
 
     def submit(
         self, ok: bool, output: Any, error: str | None, *, retry: bool = True
@@ -113,6 +114,10 @@ class LeaseEnding:
         send = partial(self._store.update_waits, self._held.lease.task_id, suspend=True, **fields)
         return await self._end_lease(send, is_result=False)
 
+    async def hand_on(self, outcome: HandOn) -> models.Advanced:
+        """End the lease with an event of a coding task."""
+        return await self._end_lease(partial(outcome.send, self._store, self._held.lease.task_id))
+
     async def release(self, options: Release) -> models.TaskView:
         """Release the task without counting a failure."""
         return await self._end_lease(
@@ -143,15 +148,16 @@ class LeaseEnding:
         # and the task has neither failed nor been cancelled.
         is_live = task.state == "leased" and task.fencing_token == lease.fencing_token
         self._was_cancelled = task.state == "cancelled"
-        has_not_failed = (
-            not (self._was_cancelled or self._has_lapsed(task)) and task.failures == lease.failures
-        )
+        # A token that no claim has issued shows that someone else has handed the task on.
+        self._was_redirected = task.fencing_token - lease.fencing_token > task.attempts - lease.attempts
+        was_taken = self._was_cancelled or self._was_redirected
+        has_not_failed = not (was_taken or self._has_lapsed(task)) and task.failures == lease.failures
         return lease.fencing_token in tokens or (has_not_failed and not is_live)
 
     async def confirm_stop(self) -> None:
         """Report that a cancelled task has stopped, which frees its locks. Call `was_handed_back` first."""
         lease = self._held.lease
-        if self._was_cancelled:
+        if self._was_cancelled or self._was_redirected:
             with suppress(errors.TesseraError, TimeoutError):  # the store always rejects it
                 async with asyncio.timeout(QUERY_SECONDS):
                     await self._store.release(lease.task_id, lease.fencing_token)
@@ -170,6 +176,8 @@ class LeaseEnding:
         """Return why the lease ended, if that is known. Call `was_handed_back` first."""
         if self._was_cancelled:
             return "the task was cancelled"
+        if self._was_redirected:
+            return "the task was handed on to another worker"
         if self._held.hard_seconds_left <= 0:
             return (
                 "the lease reached the queue's `lease_seconds`; long tasks must report progress to renew it"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from msgspec import Struct, structs
@@ -90,6 +90,17 @@ class Suspend(Struct, frozen=True):
     fields: Mapping[str, Any]
     word: str
     reason: str = "sleeping"  # shown if the task is only delayed
+
+
+class HandOn(Struct, frozen=True):
+    """Ends the lease of a coding task with an event, after which another worker may continue the task.
+
+    Attributes:
+        send: Makes the request, given an async store, the task's id and the fencing token. It must be safe to
+            repeat, and return an `Advanced`.
+    """
+
+    send: Callable[[Any, str, int], Awaitable[Any]]
 
 
 class Stopped(Exception):

@@ -23,6 +23,8 @@ SPLIT = "split"
 PARKED = "parked"
 RELEASED = "released"
 LOST = "lost"  # the lease ended while the handler was running
+HANDED_ON = "handed on"  # another worker continues the task
+CANCELLED = "cancelled"
 HANDED_BACK = "handed back"  # the handler ended the lease itself
 
 
@@ -37,6 +39,7 @@ class Report(Struct, frozen=True):
             - "released": The worker put the task back in its queue.
             - "lost": The lease ended before a result was accepted.
             - "handed back": The handler ended the lease with its own call to the store, such as `submit`.
+            - "handed on", "cancelled": A team's worker has passed the task to the next one, or stopped it.
         seconds: The duration of the attempt.
         why: Details, such as the error message. May be empty.
         receipt: The receipt, if a result was submitted.

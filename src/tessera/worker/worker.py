@@ -82,6 +82,7 @@ class Worker:
         parallel: int = 1,
         effect_classes: Iterable[str] | None = None,
         addresses: Iterable[str] | None = None,
+        only_addressed: Iterable[str] | None = None,
         wait_seconds: float = 20,
         poll_seconds: float = 1,
         grace_seconds: float = 5,
@@ -102,6 +103,7 @@ class Worker:
                 all that the API key allows.
             addresses: Also claim the tasks whose `recipient` is one of these names, and none whose `sender`
                 is. At most 32. By default, the worker claims only tasks without a recipient.
+            only_addressed: In these of its queues, claim only the tasks that are for one of `addresses`.
             wait_seconds: How long each claim waits for a task (long polling), from 0 to 30. Applies only when
                 the store is a service.
             poll_seconds: The longest pause between claims when not long polling. With SQLite or PostgreSQL,
@@ -139,6 +141,7 @@ class Worker:
             poll_seconds=poll_seconds,
             grace_seconds=grace_seconds,
             addresses=(addresses,) if isinstance(addresses, str) else tuple(sorted({*(addresses or ())})),
+            only_addressed=tuple(only_addressed or ()),
         )
 
     def handles(self, *kinds: str) -> Callable[[AnyHandler], AnyHandler]:

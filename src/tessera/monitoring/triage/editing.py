@@ -107,6 +107,8 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
 def _with_turns(tx: Transaction, edit: Edit) -> Edit:
     """Recompute a task's resources (`uses`) for the `turns_by` setting of its queue, which may be new."""
     task = edit.after
+    if task.own_uses is not None:  # it is routed, and gets them when it returns
+        return edit
     uses = resources.uses_in_queue(tx, tasks.queue_of(tx, task), task.uses, task.labels)
     return replace(edit, after=replace(task, uses=uses))
 

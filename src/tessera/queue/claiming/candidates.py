@@ -114,6 +114,8 @@ class CandidateTasks(Struct):
 
     def skipped_locked(self, queue: QueueRow, filters: Filters) -> bool:
         """Return True if ready tasks were skipped because another transaction has locked them."""
+        if queue.name in filters.only_addressed:
+            return False
         taken = json_text(sorted(self.taken | self.capacity.own_tasks(queue, filters)))
         if filters.has_all_lanes:
             was_skipped = self.tx.one("passed_over", queue=queue.queue, taken=taken)
@@ -325,12 +327,18 @@ def claim_signature(caller: Caller, request: Claim) -> tuple[object, ...]:
         tuple(request.kinds or ()),
         tuple(request.effect_classes or ()),
         addresses_of(request),
+        only_addressed_in(request),
     )
 
 
 def addresses_of(request: Claim) -> tuple[str, ...]:
     """Return the distinct addresses of a claim request, in order."""
     return tuple(sorted(set(request.addresses))) if request.addresses else ()
+
+
+def only_addressed_in(request: Claim) -> frozenset[str]:
+    """Return the names of the queues in which a claim takes only the tasks for its addresses."""
+    return frozenset(request.only_addressed or ())
 
 
 def tasks_wanted(request: Claim) -> int:

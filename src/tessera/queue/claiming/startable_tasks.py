@@ -50,6 +50,7 @@ class Filters(Struct, frozen=True):
     kinds: str | None
     effects: str | None
     addresses: tuple[str, ...] = ()
+    only_addressed: frozenset[str] = frozenset()  # the queues in which it takes no task without a recipient
 
     @property
     def has_all_lanes(self) -> bool:
@@ -241,6 +242,8 @@ class StartableTasks:
         `wanted` only affects prefetching. One transaction can serve several claim requests, and `wanted` is
         how many tasks they need in total with these `filters`.
         """
+        if self._queue.name in filters.only_addressed:
+            return self._first_addressed(filters, limit, wanted, taken)
         if self._queue.limited == reservations.LOCKING and filters not in self._scans:
             self._capacity.reservations.note_claim(
                 msgspec.json.decode(filters.lanes(self._tx, self._queue.queue), type=set[int])
@@ -260,6 +263,24 @@ class StartableTasks:
                 break
         self._reopen_more(filters, chosen[-1].priority if chosen else -PRIORITY_MAX - 1)
         return chosen
+
+    def _first_addressed(self, filters: Filters, limit: int, wanted: int, taken: set[int]) -> list[TaskRow]:
+        """Do as `first`, for a claim that takes only the tasks for its addresses."""
+        tx = self._tx
+        queue = self._queue.queue
+        depth = wanted + len(taken)
+        while True:
+            ready = resources.ready_for_recipients(
+                tx, queue, filters.lanes(tx, queue), filters.addresses, depth
+            )
+            ordered = self._with_usage_loaded(sorted(ready, key=reservations.rank)[:depth])
+            scan = self._scans[filters] = Scan(
+                ordered, depth, len(ready) < depth, own=filters.own_among(tx, ordered)
+            )
+            chosen, _ = self._fitting(scan, limit, taken)
+            if chosen or scan.whole:
+                return chosen
+            depth *= 4
 
     def admits(self, task: TaskRow) -> bool:
         """Return True if the limits still allow `task` to start.
@@ -653,6 +674,8 @@ class StartableTasks:
 
         Each entry is `(access mode, (task kind, resource))`. An empty kind or resource means "any".
         """
+        if task.own_uses is not None:  # it is routed
+            return used_by(task.uses or "[]")
         of_queue_and_kind = [
             (TOGETHER, target) for target in (QUEUE, (task.kind, "")) if target in self._capacity.usages
         ]

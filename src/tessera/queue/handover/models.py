@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from msgspec import Meta
+from msgspec import UNSET, Meta, UnsetType
 
 from tessera.core import limits
 from tessera.core.models import (
@@ -200,6 +200,8 @@ class SentTask(Answer, frozen=True):
     """The latest open question of an unfinished task, or of a descendant for which it waits."""
     reason: str | None
     """Why the task was cancelled, or else its last error. Null once it is done."""
+    route: str | UnsetType = UNSET
+    """The address of the only workers that can claim it now, if it was handed on."""
 
 
 class SentTasks(Listing, frozen=True):

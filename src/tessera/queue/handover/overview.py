@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from tessera.access.grants import Caller, require_queue_access, require_task_access
@@ -40,7 +41,7 @@ from tessera.queue.handover.rows import FamilyQuestion, OverviewRow
 from tessera.queue.lifecycle import handover as task_handover
 from tessera.queue.models import Handover, Progress, TaskRef
 from tessera.queue.rows import TaskRow
-from tessera.queue.state import label_index, tasks
+from tessera.queue.state import label_index, routes, tasks
 from tessera.queue.state.lineages import successors
 from tessera.queue.waits.suspensions import wait_reasons
 from tessera.storage.port import Transaction
@@ -197,6 +198,7 @@ def _sent_summaries(
             question_id=None if task.state in ENDED else open_questions[serial].question_id,
             question=None if task.state in ENDED else open_questions[serial].question,
             reason=_reason(task),
+            route=routes.route_of(task) or UNSET,
         )
         for serial, task in sorted(rows.items())
     ]

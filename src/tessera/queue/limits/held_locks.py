@@ -53,7 +53,11 @@ def note_stop(tx: Transaction, caller: Caller, task: TaskRow | None, fencing_tok
     The worker's request will be rejected, so it cannot write. This function therefore raises `Overdue`, which
     makes the storage engine run the given callback in its own transaction, and then rerun the request.
     """
-    if task is None or task.state != CANCELLED or not task.uses or task.fencing_token != fencing_token:
+    if task is None or task.state == LEASED or not task.uses:
+        return
+    was_cancelled = task.state == CANCELLED and task.fencing_token == fencing_token
+    was_handed_on = task.fencing_token == fencing_token + 1  # see `transitions.handed_on`
+    if not (was_cancelled or was_handed_on):
         return
     row: HeldLocks | None = tx.one("held_locks_of", task_id=task.task_id)
     if row is not None and caller.key_id in (None, row.key_id):

@@ -126,6 +126,11 @@ def recipient_key(recipient: str) -> str:
     return json_text([RECIPIENT_ENTRY_PREFIX + recipient]).removeprefix("[")
 
 
+def recipient_in(uses: str) -> str:
+    """Return the recipient of a task whose `uses` column names one."""
+    return _entries(uses)[-1].removeprefix(RECIPIENT_ENTRY_PREFIX)
+
+
 def ready_for_recipients(
     tx: Transaction, queue: int, lanes: str, addresses: Sequence[str], limit: int
 ) -> list[TaskRow]:
@@ -139,6 +144,11 @@ def ready_for_recipients(
 def ready_counts_by_recipient(tx: Transaction, queue: QueueRow) -> dict[str, int]:
     """Count a queue's ready tasks by recipient, except delayed ones."""
     return {_recipient(row.key): row.tasks for row in tx.all("ready_by_recipient", queue=queue.queue)}
+
+
+def unfinished_counts_by_recipient(tx: Transaction, queue: QueueRow) -> dict[str, int]:
+    """Count a queue's unfinished tasks by recipient."""
+    return {_recipient(row.key): row.tasks for row in tx.all("unfinished_by_recipient", queue=queue.queue)}
 
 
 def _recipient(key: str) -> str:

@@ -272,9 +272,9 @@ select 0 as value;
 
 -- name: leased_of_kind
 -- row: Scalar
--- Count a queue's leased tasks of one kind, or of all kinds if `kind` is ''.
+-- Count a queue's leased tasks of one kind, or of all kinds if `kind` is ''. Routed tasks do not count.
 select count(*) as value from lanes l cross join tasks t on t.lane = l.lane and t.state = 1
-where l.queue = :queue and (:kind = '' or l.kind = :kind);
+where l.queue = :queue and t.own_uses is null and (:kind = '' or l.kind = :kind);
 
 -- name: states_of_queue
 -- row: LimitStateRow
@@ -959,6 +959,13 @@ order by t.priority desc, t.created_at, t.task_id limit :limit;
 -- Count a queue's ready tasks that have a recipient and no delay.
 select {recipient_key(uses)} as key, count(*) as tasks from tasks
 where queue = :queue and state = 0 and due is null and {has_recipient(uses)} group by 1 order by 1;
+
+-- name: unfinished_by_recipient
+-- row: RecipientCount
+-- Count a queue's unfinished tasks that have a recipient.
+select {recipient_key(t.uses)} as key, count(*) as tasks
+from lanes l cross join tasks t on t.lane = l.lane and t.state < 3
+where l.queue = :queue and {has_recipient(coalesce(t.uses, ''))} group by 1 order by 1;
 
 -- name: any_unaddressed
 -- row: Scalar

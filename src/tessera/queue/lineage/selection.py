@@ -28,7 +28,7 @@ from tessera.queue.lineage.links import Links, Prerequisite, takes_successor, wa
 from tessera.queue.lineage.step_history import Cleanups, Plan, plans_of, predates_plans
 from tessera.queue.parking import blocked_tasks
 from tessera.queue.rows import TaskRow
-from tessera.queue.state import briefs, new_tasks, tasks, titles
+from tessera.queue.state import briefs, new_tasks, routes, tasks, titles
 from tessera.queue.state.transitions import NewTask
 from tessera.queue.waits import suspensions
 from tessera.storage.port import Transaction
@@ -177,6 +177,8 @@ class Selection:
         self.cleanups.check(source, self.selected, from_scratch=from_scratch, from_failure=self._from_failure)
         lineage = self.links.lineages.serials(source.serial)
         new = self._keys.take(self._successor(source, brief), lineage)
+        if (route := routes.route_of(source)) and not from_scratch and source.state != DONE:
+            new = routes.routed(new, route)
         self.selected[lineage[0]] = Selected(task.task_id, source, new, needed, from_scratch, is_listed, plan)
         if not from_scratch:
             self.cleanups.supersede(source)

@@ -148,8 +148,8 @@ def park(tx: Transaction, before: TaskRow, counted: TaskRow, blocker: Blocker) -
 
 
 def open_questions(tx: Transaction, rows: Iterable[TaskRow]) -> list[DependencyQuestion]:
-    """Return the question of each of the tasks that is blocked."""
-    parks = {task.serial: task.parks for task in rows if task.wait_reason == INPUT and is_marked(task)}
+    """Return the question of each of the tasks that the store or a worker has parked as blocked."""
+    parks = {task.serial: task.parks for task in rows if task.wait_reason == INPUT}
     return [
         question
         for question in questions(tx, [*parks])

@@ -20,7 +20,7 @@ from tessera.core.states import DONE, ENDED
 from tessera.queue.limits import resources
 from tessera.queue.models import TaskSpec
 from tessera.queue.rows import KeyHolder, QueueRow, TaskKey, TaskRow, UniqueKey
-from tessera.queue.state import briefs, tasks, titles
+from tessera.queue.state import briefs, routes, tasks, titles
 from tessera.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
@@ -53,11 +53,12 @@ def build(
 def copy_of(
     tx: Transaction, source: TaskRow, task_id: str, brief: briefs.Brief, title: str | None
 ) -> NewTask:
-    """Build a task with the input and the settings of `source`, but without its links and timers."""
+    """Build a task with the input and the settings of `source`, but without its links, timers and route."""
     facts = tasks.fact_values(source)
     queue = tasks.queue_of(tx, source)
+    uses = routes.own_uses(source)
     task = build(
-        tx, facts, task_id, queue, source.kind, source.effect, brief.text, title, source.uses, source.labels
+        tx, facts, task_id, queue, source.kind, source.effect, brief.text, title, uses, source.labels
     )
     return replace(
         task,

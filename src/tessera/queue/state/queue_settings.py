@@ -58,6 +58,11 @@ def get(tx: Transaction, queue: QueueRow, name: str) -> Any:
     return _json_by_queue(tx).get(queue.queue, {}).get(name, defaults()[name])
 
 
+def queues_with(tx: Transaction, name: str) -> set[int]:
+    """Return the numbers of the queues in which a boolean setting that is not a column is on."""
+    return {queue for queue, settings in _json_by_queue(tx).items() if settings.get(name)}
+
+
 def read(tx: Transaction, queues: Sequence[QueueRow]) -> list[Settings]:
     """Return the name and all settings of each queue."""
     stored = _json_by_queue(tx)

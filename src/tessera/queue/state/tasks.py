@@ -25,6 +25,7 @@ from tessera.access.grants import (
 )
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound
+from tessera.core.grouping import group_by
 from tessera.core.models import NULL
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.states import (
@@ -43,8 +44,8 @@ from tessera.core.text import label_text
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.queue.limits import reservations, resources, task_groups
 from tessera.queue.models import TaskView
-from tessera.queue.rows import JobRow, ListedTask, NamedTask, QueueRow, TaskFacts, TaskRow
-from tessera.queue.state import briefs, event_log, label_index, lineages, removed_tasks
+from tessera.queue.rows import JobRow, ListedTask, NamedTask, QueueRow, RelativeRow, TaskFacts, TaskRow
+from tessera.queue.state import briefs, event_log, label_index, lineages, removed_tasks, routes
 from tessera.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
@@ -374,6 +375,9 @@ def add_all(
     if budgeted:
         tx.save_all("insert_budget", budgeted)
     if with_resources:
+        for task in with_resources:
+            if task.own_uses is not None:
+                tx.save("route_task", task)
         task_groups.added(tx, with_resources)
         task_groups.ready(tx, [task for task in with_resources if task.state == READY and task.due is None])
     for task in new:
@@ -397,11 +401,57 @@ def view(tx: Transaction, caller: Caller, task: TaskRow) -> TaskView:
 
 def view_with(tx: Transaction, task: TaskRow, brief: briefs.Brief | None) -> TaskView:
     """Convert a task row to its API model, given the input to show."""
-    leased = task.state == LEASED
     # Callers pass `parks` to `resume`, so it must be the number of the question in `park_reason`.
     current_park = (
         tx.one("suspended_park", serial=task.serial) if task.wait_reason == INPUT and task.parks > 1 else None
     )
+    return _view(
+        tx,
+        task,
+        brief,
+        parks=task.parks if current_park is None else current_park.value,
+        parent_id=id_of(tx, task.parent),
+        requeued_from=id_of(tx, task.requeued_from),
+        depends_on=dependency_ids(tx, task),
+        children=_ids(tx, "child_ids", task) if task.children else [],
+    )
+
+
+def views(tx: Transaction, rows: Sequence[TaskRow]) -> list[TaskView]:
+    """Convert the rows of tasks that are not durable to their API models, without inputs, in a few queries."""
+    ids = {task.serial: task.task_id for task in rows}
+    named_serials = {serial for task in rows for serial in (task.parent, task.requeued_from) if serial}
+    ids |= {serial: task.task_id for serial, task in numbered(tx, named_serials - ids.keys()).items()}
+    owners = [task.serial for task in rows if task.children or task.dependencies]
+    relatives: list[RelativeRow] = tx.all("relatives_of_tasks", serials=json_text(owners)) if owners else []
+    known = lineages.Lineages(tx, (row.serial for row in relatives if row.requeued_from))
+    linked = {
+        key: _in_order(group, known, children=bool(key[1]))
+        for key, group in group_by(relatives, lambda row: (row.owner, row.is_child)).items()
+    }
+    return [
+        _view(
+            tx,
+            task,
+            brief=None,
+            parks=task.parks,
+            parent_id=ids.get(task.parent or 0),
+            requeued_from=ids.get(task.requeued_from or 0),
+            depends_on=linked.get((task.serial, 0), []),
+            children=linked.get((task.serial, 1), []),
+        )
+        for task in rows
+    ]
+
+
+def _in_order(rows: Sequence[RelativeRow], known: lineages.Lineages, *, children: bool) -> list[str]:
+    """Return the ids of children or dependencies as `lineages.in_place` sorts them."""
+    kept = {known.origin(row.serial) if children else row.serial: row for row in rows}
+    return [row.task_id for row in sorted(kept.values(), key=lambda row: known.origin(row.serial))]
+
+
+def _view(tx: Transaction, task: TaskRow, brief: briefs.Brief | None, **looked_up: Any) -> TaskView:
+    leased = task.state == LEASED
     return TaskView(
         task_id=task.task_id,
         queue=queue_of(tx, task).name,
@@ -410,16 +460,12 @@ def view_with(tx: Transaction, task: TaskRow, brief: briefs.Brief | None) -> Tas
         state=STATES[task.state],
         wait_reason=None if task.wait_reason is None else WAIT_REASONS[task.wait_reason],
         brief=NULL if brief is None else Raw(brief.text.encode()),
-        parent_id=id_of(tx, task.parent),
         depth=task.depth,
         attempts=task.attempts,
         failures=task.failures,
-        parks=task.parks if current_park is None else current_park.value,
         fencing_token=task.fencing_token,
         pending_children=task.pending_children,
         pending_deps=task.pending_deps,
-        depends_on=dependency_ids(tx, task),
-        children=_ids(tx, "child_ids", task) if task.children else [],
         worker=task.worker if leased else None,
         claimed_at=rfc3339_or_none(task.claimed_at),
         expires_at=rfc3339_or_none(task.expires_at),
@@ -431,10 +477,11 @@ def view_with(tx: Transaction, task: TaskRow, brief: briefs.Brief | None) -> Tas
         resume_at=rfc3339_or_none(task.due) if task.state == WAITING else None,
         last_error=task.last_error,
         cancel_reason=task.cancel_reason,
-        requeued_from=id_of(tx, task.requeued_from),
         cancel_at=UNSET if task.cancel_at is None else rfc3339(task.cancel_at),
         labels=label_text.decode(task.labels) if task.labels else UNSET,
         layout=(brief and brief.layout) or UNSET,
+        route=routes.route_of(task) or UNSET,
+        **looked_up,
         **facts_by_name(task),
     )
 

@@ -32,6 +32,7 @@ class NewTask(TaskFacts, frozen=True):
     now: int
     uses: str | None = None  # in the format of `queue/limits/resources.py`
     labels: str | None = None  # in the format of `core/text/label_text.py`
+    own_uses: str | None = None  # see `routes.py`
     depends_on: tuple[str, ...] = ()
     pending_deps: int = 0
     pending_children: int = 0  # only a requeued parent starts with any
@@ -203,6 +204,18 @@ def delayed(task: TaskRow, now: int, seconds: float) -> TaskRow:
     """Keep a ready task from being claimed for a while."""
     due = now + int(seconds * SECOND_US)
     return replace(revised(task), updated_at=now, due=due, not_before=due)
+
+
+def handed_on(task: TaskRow, now: int, *, ends_park: bool, voids: bool) -> TaskRow:
+    """Return an unfinished task as the next worker gets it: without a lease, failures or a delay.
+
+    `voids` skips a fencing token, which shows a running worker that it has not ended the lease itself.
+    """
+    token = task.fencing_token + voids
+    fresh = replace(task, failures=0, last_error=None, lapse=None, not_before=None, fencing_token=token)
+    if task.state != WAITING:
+        return _with_state(fresh, now, READY)
+    return started(fresh, now) if ends_park else revised(fresh)
 
 
 def parked(task: TaskRow, now: int, reason: str, key_id: str | None, resume_within: float | None) -> TaskRow:

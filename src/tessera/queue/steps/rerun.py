@@ -25,7 +25,7 @@ from tessera.queue.lifecycle import handover
 from tessera.queue.limits import budgets, resources
 from tessera.queue.models import Enqueued, TaskSpec
 from tessera.queue.rows import TaskRow
-from tessera.queue.state import briefs, lineages, tasks
+from tessera.queue.state import briefs, lineages, routes, tasks
 from tessera.queue.steps import recorded_steps
 from tessera.queue.steps.models import NewStep, Rerun
 from tessera.queue.steps.rows import StepRow
@@ -96,8 +96,8 @@ def _spec(tx: Transaction, task: TaskRow, new_id: str | None) -> TaskSpec:
         task_id=new_id,
         depends_on=tasks.dependency_ids(tx, task),
         title=handover.stored_titles(tx, [task.serial]).get(task.serial),
-        uses=resources.named(task.uses, resources.TOGETHER),
-        alone=resources.named(task.uses, resources.ALONE),
+        uses=resources.named(routes.own_uses(task), resources.TOGETHER),
+        alone=resources.named(routes.own_uses(task), resources.ALONE),
         budget_usd=budget.usd if budget else None,
         budget_tokens=budget.tokens if budget else None,
         labels=label_text.decode(task.labels),

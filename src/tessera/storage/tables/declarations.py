@@ -183,6 +183,22 @@ _ATTEMPTS: Final = (
         retry=Inherited("inherit_checkpoints"),
     ),
     Table(
+        "code_changes",
+        Erasure.ERASED,
+        Exported("tasks", "code_changes_of"),
+        with_task=("serial",),
+        imported_by=("save_code_change",),
+        retry=Inherited("inherit_code_changes"),
+    ),
+    Table(
+        "code_rounds",
+        Erasure.ERASED,
+        Exported("tasks", "code_rounds_of"),
+        with_task=("serial",),
+        imported_by=("save_code_round",),
+        retry=Inherited("inherit_code_rounds"),
+    ),
+    Table(
         "park_schemas",
         Erasure.ERASED,
         Exported("tasks"),

@@ -1,0 +1,83 @@
+"""Let unfinished tasks depend on another task in place of one whose result they will never get.
+
+A task's *serial* is its row number. `parking/blocked_tasks.py` explains how one is *marked* and *parked*.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from types import SimpleNamespace
+
+from msgspec.structs import replace
+
+from tessera.core import needs
+from tessera.core.canonical_json import json_text
+from tessera.core.purposes import meaning_of
+from tessera.core.states import ENDED, READY, WAITING
+from tessera.core.text import label_text
+from tessera.queue.parking import blocked_tasks
+from tessera.queue.rows import TaskRow
+from tessera.queue.state import label_index, tasks, transitions
+from tessera.storage.port import Transaction
+
+
+def waiting_for(tx: Transaction, task: TaskRow) -> list[TaskRow]:
+    """Return the queued and waiting tasks that depend on `task`."""
+    links = tx.all("dependents_of", serials=json_text([task.serial])) if task.dependents else []
+    rows = tasks.numbered(tx, (link.dependent for link in links))
+    return [row for row in rows.values() if row.state in (READY, WAITING)]
+
+
+class Relinking:
+    """Replaces the dependency `old` of some tasks with `new`. The constructor reads, and `write` applies it."""
+
+    def __init__(self, tx: Transaction, old: TaskRow, new: TaskRow, dependents: Sequence[TaskRow]) -> None:
+        self._old = old
+        self._new = new
+        self._dependents = dependents
+        links = tx.all("dependents_of", serials=json_text([new.serial]))
+        self._linked = {link.dependent for link in links} | {new.serial}
+        self._questions = {
+            question.serial: question
+            for question in blocked_tasks.open_questions(tx, dependents)
+            if meaning_of(None, question.subject)[1].get("task") == old.task_id
+        }
+
+    def write(self, tx: Transaction) -> None:
+        """Change the links, and resume the tasks that were parked because `old` had failed."""
+        for task in self._dependents:
+            self._write_task(tx, task)
+        tx.write(
+            "unlink_dependencies", links=json_text([[self._old.serial, t.serial] for t in self._dependents])
+        )
+        for task in self._dependents:
+            if task.serial not in self._linked:
+                tasks.link(tx, task.task_id, [self._new.task_id])
+        task_ids = {task.task_id for task in (self._old, self._new, *self._dependents)}
+        tx.write("count_links", task_ids=json_text(sorted(task_ids)))
+
+    def _write_task(self, tx: Transaction, task: TaskRow) -> None:
+        is_added = task.serial not in self._linked
+        pending = (is_added and self._new.state not in ENDED) - (self._old.state not in ENDED)
+        after = transitions.held_back(task, 0, pending)
+        if not is_added and blocked_tasks.is_marked(task):
+            after = replace(
+                after, labels=label_text.encode(needs.with_one_less(label_text.decode(task.labels)))
+            )
+            tx.save("route_task", after)
+            tx.save_any("remove_task_labels", [SimpleNamespace(serials=json_text([task.serial]))])
+            label_index.save(tx, [after])
+        if question := self._questions.get(task.serial):
+            blocked_tasks.resume(tx, task, after, question)
+        elif task.state == READY and after.pending_deps:
+            tasks.move(tx, task, transitions.waiting_again(after, tx.now), "held_back", None)
+        elif task.state == WAITING and after.wait_reason is None:
+            tasks.move(
+                tx,
+                task,
+                transitions.woken(replace(after, revision=task.revision), tx.now),
+                "dependencies_met",
+                None,
+            )
+        else:
+            tasks.save(tx, after)
