@@ -156,7 +156,7 @@ class LiveScenes:
         workers.store.answer(question.question_id, "blue")
         workers.until(lambda: workers.has_landed("one.txt"), "the branch to land")
 
-        output = workers.store.results("one")[0].output
+        output = workers.until(lambda: workers.store.results("one"), "the result")[0].output
         assert (output["answer"], output["files"]) == ("It is blue.", ["one.txt"])
         assert workers.home.model.times_seen('A person has answered: "blue"') == 1
         assert [note.text for note in workers.store.handover("one").notes] == ["From a live session."]

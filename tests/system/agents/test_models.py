@@ -37,7 +37,7 @@ def test_requests_name_the_configured_model(home: Home, model: Model, program: s
         (name,) = {request.document["model"] for request in model.turns[before:]}
         assert name.startswith(requested)
         recorded = {
-            store.handover(program).checkpoint["model"],
+            store.code_change(program).rounds[-1].agent["model"],
             *(job.model for job in store.jobs(program).jobs),
         }
         assert recorded == {f"scripted/{name}" if program == "opencode" else name}

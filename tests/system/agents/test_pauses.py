@@ -60,6 +60,6 @@ def test_a_task_lands_after_three_stopped_minutes(home: Home, model: Model) -> N
 
         assert workers.wait(400) == 0, (home.path / "log").read_text()
         assert store.task(task.task_id).failures == 0
-        assert store.handover(task.task_id).checkpoint["session"] == session
+        assert store.code_change(task.task_id).rounds[0].agent["session"] == session
     assert (home.path / "log").read_text().count("started:") == 1
     assert {path.name for path in home.project.glob("*.txt")} >= {"before.txt", "after.txt"}

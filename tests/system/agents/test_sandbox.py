@@ -148,11 +148,11 @@ def test_tasks_land_without_questions(
             assert (home.project / f"check_{program}.py").read_text() == UNIT_TEST
             assert re.search(r"Ran 1 test.*OK", tests, re.DOTALL)
             assert f"Commit by {program}" in subjects
-            assert store.task(program).attempts == 1
+            assert store.task(program).attempts == 2  # the agent's claim, and the merge worker's
             assert [note.text for note in store.handover(program).notes] == ["Tested."]
             assert f"Instructions for {program}" in json.dumps(first_request)
             assert first_request["model"].startswith(MODELS[program][1])
-            assert store.handover(program).checkpoint["model"].endswith(first_request["model"])
+            assert store.code_change(program).rounds[0].agent["model"].endswith(first_request["model"])
             assert (home.path / USERS_FILES[program][0]).read_text() == f"Instructions for {program}"
             assert "HOME=" in probe
             assert "a-dummy-secret" not in probe
@@ -183,7 +183,8 @@ def test_only_the_host_that_an_agent_needs_is_asked_about(own_home: Home, progra
         session = store.handover("a").checkpoint["session"]
         store.answer(asked.question_id, "allow")
         home.run(*work)
-        assert (store.task("a").state, store.handover("a").checkpoint["session"]) == ("done", session)
+        assert store.task("a").state == "done"
+        assert store.code_change("a").rounds[0].agent["session"] == session
     assert ["the sandbox blocked" in each for each in outputs] == [True, False]
 
 
@@ -230,7 +231,7 @@ def test_resume(own_home: Home, program: str) -> None:
         home.model.script = say("Painted.\nDONE")
         home.run(*work)
         assert store.results("a")[-1].output["answer"] == "Painted."
-        assert store.handover("a").checkpoint["session"] == session
+        assert store.code_change("a").rounds[0].agent["session"] == session
     assert len(list(home.path.glob(f".local/state/tessera/repositories/*/conversations/*/{program}"))) == 1
 
 

@@ -101,10 +101,9 @@ def test_ten_tasks_become_ten_branches(home: Home, model: Model) -> None:
             workers.wait(400)
         assert workers.returncode == 0, (home.path / "log").read_text()
         assert [task.brief["do"][:5] for task in store.tasks("tasks").tasks if task.failures] == ["Crash"]
-        landed = [task.task_id for task in store.tasks("tasks.landing", "done").tasks]
-        results = [store.results(task)[0].output for task in landed]
-        assert sum(result["landed"] is not None for result in results) == 10
-        assert sum(result["landed"] is None for result in results) == 2
+        changes = [found.change for found in store.code_changes(queue="tasks").changes]
+        assert [change.ending for change in changes] == ["landed"] * 10
+        assert sum(change.round for change in changes) == 2
     files = {path.name: path.read_text().strip() for path in home.project.glob("*.txt")}
     numbers = ("one", "two", "three", "four", "five", "six", "seven", "broken")
     assert files == {f"{name}.txt": "fine" for name in numbers} | {"colour.txt": "red and blue"}
