@@ -15,18 +15,21 @@ from typing import Any
 import pytest
 
 import tessera
+from tessera.changes.change import Work
+from tessera.changes.events import AnyEvent, Merged, SentBack, Submitted
+from tessera.changes.stored import Landed
+from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.cli.mcp import delegate
 from tessera.cli.mcp.delegate import Session
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied, Unauthorized
 from tessera.core.limits import DAY_SECONDS
-from tessera.landing.lifecycle.team_tasks import enqueue_landing
 from tessera.library import Tessera
+from tessera.models import Lease
 from tessera.testing import World, serving
 from tests.cli.conftest import Cli
 from tests.support.team.mcp_client import McpClient
 
 WORK = {"answer": "Added it.", "branch": "tessera/a", "commit": "abcd", "files": ["a.txt"]}
-LANDED = {"landed": "beef", "into": "main", "branch": "tessera/a"}
 
 
 class Workers:
@@ -49,12 +52,18 @@ class Workers:
         """Return a task's progress without waiting."""
         return self.call("status", task_id=task_id, wait_seconds=0, **arguments)
 
-    def finish(self, queue: str, output: Any, *, lands: bool = False) -> None:
-        """Complete the next task of a queue."""
-        lease = self.store.claim(queue, "worker")
-        if lands:
-            enqueue_landing(self.store, queue, lease.task_id, "Add a.txt", [])
-        self.store.submit(lease.task_id, lease.fencing_token, output=output, idempotency_key=lease.task_id)
+    def claim(self) -> Lease:
+        """Claim the next task, as an agent's worker or the merge worker."""
+        return self.store.claim("tasks", "worker", addresses=[DEFAULT_LANDER])
+
+    def report(self, event: AnyEvent, output: Any = None) -> None:
+        """Apply an event to the next task."""
+        lease = self.claim()
+        self.store.advance_code_change(lease.task_id, event, fencing_token=lease.fencing_token, output=output)
+
+    def finish(self, output: Any, *, lands: bool = False) -> None:
+        """Complete an agent's round."""
+        self.report(Submitted(Work("tessera/a", "abcd") if lands else None, lands), output)
 
 
 @pytest.fixture
@@ -84,8 +93,7 @@ def workers(root: Path, world: World, monkeypatch: pytest.MonkeyPatch) -> Iterat
         tessera.open(root / ".git/tessera/tessera.db") as store,
         Session(root, str(root / "tessera.db"), None) as session,
     ):
-        for queue in ("tasks", "tasks.landing"):
-            store.define_queue(queue)
+        store.define_queue("tasks", coding_agents=True)
         yield Workers(root, store, session)
 
 
@@ -94,15 +102,12 @@ def test_a_task_is_followed_through_rework_until_it_lands(workers: Workers) -> N
     task_id = workers.delegate()
     assert workers.store.handover(task_id).title == "Add a.txt"
     assert workers.status(task_id)["waits_for"] == "a free agent"
-    workers.finish("tasks", WORK | {"answer": "First try."}, lands=True)
+    workers.finish(WORK | {"answer": "First try."}, lands=True)
     assert workers.status(task_id)["waits_for"] == "the merge queue"
-    again = workers.store.enqueue(queue="tasks", kind="task", brief={}, task_id=f"again1:{task_id}")
-    workers.finish(
-        "tasks.landing", {"landed": None, "sent_back_as": again, "branch": "b", "why": "A conflict"}
-    )
+    workers.report(SentBack("A conflict"))
     assert not workers.status(task_id)["finished"]
-    workers.finish("tasks", WORK, lands=True)
-    workers.finish("tasks.landing", LANDED)
+    workers.finish(WORK, lands=True)
+    workers.report(Merged(Landed("beef", "main", "tessera/a")))
 
     assert workers.call("status", task_id=task_id) == {
         "task_id": task_id, "status": "landed", "finished": True, "commit": "beef", "file_count": 1,
@@ -117,7 +122,7 @@ def test_status_waits_for_the_result(workers: Workers, monkeypatch: pytest.Monke
     assert not workers.call("status", task_id=task_id, wait_seconds=0.02)["finished"]
 
     async def finish_during_the_call() -> Any:
-        asyncio.get_running_loop().call_later(0.05, workers.finish, "tasks", {"answer": "Nothing to do."})
+        asyncio.get_running_loop().call_later(0.05, workers.finish, {"answer": "Nothing to do."})
         return await workers.session.call("status", {"task_id": task_id})
 
     assert json.loads(asyncio.run(finish_during_the_call()).text)["status"] == "finished without changes"
@@ -126,7 +131,7 @@ def test_status_waits_for_the_result(workers: Workers, monkeypatch: pytest.Monke
 def test_a_repeated_call_creates_no_second_task(workers: Workers) -> None:
     """Only a new idempotency key repeats a task, even after it has finished."""
     first = workers.call("delegate", task="Count the tests", report=True)
-    workers.finish("tasks", {"answer": "Seven."})
+    workers.finish({"answer": "Seven."})
     second = workers.call("delegate", task="Count the tests", report=True)
 
     assert (second["task_id"], second["replayed"], second["answer"]) == (first["task_id"], True, "Seven.")
@@ -138,9 +143,7 @@ def test_a_large_result_is_bounded_and_can_be_paged(workers: Workers) -> None:
     """A result fits in what Codex shows, and no part of the answer is lost."""
     task_id = workers.delegate()
     answer = "0123456789" * 800
-    workers.finish(
-        "tasks", {"answer": answer, "files": [f"src/module_{number}.py" for number in range(5_000)]}
-    )
+    workers.finish({"answer": answer, "files": [f"src/module_{number}.py" for number in range(5_000)]})
     first = workers.status(task_id)
     rest = workers.status(task_id, answer_offset=first["answer_offset"])
 
@@ -172,8 +175,8 @@ def test_cancel_withdraws_a_pull_requests_landing(workers: Workers) -> None:
     """Cancelling twice is harmless, and a later message is refused with advice."""
     task_id = workers.delegate()
     url = "https://example.com/pull/7"
-    workers.finish("tasks", WORK, lands=True)
-    lease = workers.store.claim("tasks.landing", "lander")
+    workers.finish(WORK, lands=True)
+    lease = workers.claim()
     saved = {"pull_request": {"record": {"branch": "b", "number": 7, "url": url}, "waiting_for": "CI"}}
     workers.store.heartbeat(lease.task_id, lease.fencing_token, checkpoint=saved)
     progress = workers.status(task_id)
@@ -229,19 +232,25 @@ def test_the_key_is_restricted_renewed_and_revoked(workers: Workers, world: Worl
     assert [key.revoked_at is not None for key in issued] == [True, True]
 
 
-@pytest.mark.parametrize("queue", ["tasks", "tasks.landing"])
-def test_the_store_refuses_every_decision_to_the_key(workers: Workers, world: World, queue: str) -> None:
+@pytest.mark.parametrize("is_landing", [False, True])
+def test_the_store_refuses_every_decision_to_the_key(
+    workers: Workers, world: World, is_landing: bool
+) -> None:
     """Tasks ask for permissions and budgets, and landings for reviews and acceptances."""
     workers.delegate()
     world.pass_seconds(15 * DAY_SECONDS)
     restricted = workers.session.store()
-    if queue != "tasks":
-        workers.finish("tasks", WORK, lands=True)
+    if is_landing:
+        workers.finish(WORK, lands=True)
     with pytest.raises(Forbidden, match="delegate"):
-        restricted.claim(queue, "impostor")
-    lease = workers.store.claim(queue, "worker")
+        restricted.claim("tasks", "impostor", addresses=[DEFAULT_LANDER])
+    lease = workers.claim()
     with pytest.raises(Forbidden, match="delegate"):
         restricted.reclaim(lease.task_id, lease.fencing_token)
+    with pytest.raises(Forbidden, match="delegate"):
+        restricted.advance_code_change(
+            lease.task_id, Submitted(None, False), fencing_token=lease.fencing_token
+        )
     workers.store.park(lease.task_id, lease.fencing_token, "May the agent push?")
     (question,) = restricted.questions(open=True).questions
     with pytest.raises(Forbidden, match="delegate"):
@@ -257,8 +266,7 @@ def test_the_store_refuses_every_decision_to_the_key(workers: Workers, world: Wo
 def test_a_service(root: Path) -> None:
     """An admin key is exchanged for a restricted one, and a worker on another machine counts as running."""
     with serving(root / "served.db") as service, tessera.open(root / "served.db") as store:
-        for queue in ("tasks", "tasks.landing"):
-            store.define_queue(queue)
+        store.define_queue("tasks", coding_agents=True)
         store.announce_worker("elsewhere", ["tasks"], 1)
         for scopes in (["admin"], ["delegate"]):
             with Session(root, service.url, store.issue_key(scopes=scopes).key) as session:

@@ -14,7 +14,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tessera.changes.names import TEAM_QUEUES
+from tessera.core.names import TEAM_QUEUE
+from tests.support.team.started_team import continued_as
 from tests.support.team.team_history import AMPLE_USD, Actions
 from tests.support.waiting import until
 
@@ -38,7 +39,7 @@ decision=request-changes
 test -z "$flaws" && decision=approve && echo reviewed wish-* >> $SCRIPTED_SESSIONS/history
 printf '{"review": "%s", "decision": "%s", "comment": "Read. %s"}' $id $decision "$flaws"
 """
-_REPORT = re.compile(r"^(delegated-\w+) \| (.*?)(?=^delegated-\w+ \| |\Z)", re.MULTILINE | re.DOTALL)
+_REPORT = re.compile(r"^([\w-]+) \| (.*?)(?=^[\w-]+ \| |\Z)", re.MULTILINE | re.DOTALL)
 WISH = re.compile(r"wish-\d+-[a-z]+")
 
 
@@ -95,8 +96,7 @@ class ChangeHistory(Actions):
             workspace=WORKSPACE,
             budgets={"team-agents": {"day_usd": AMPLE_USD}},
         )
-        for queue in TEAM_QUEUES:
-            self.project.store.define_queue(queue, backoff_base_seconds=0, max_attempts=20)
+        self.project.store.define_queue(TEAM_QUEUE, backoff_base_seconds=0, max_attempts=20)
         self.leads = [team.lead(), team.lead()]
         for _ in BRANCHES:  # git often refuses later switches, and every history should use both branches
             self.switch()
@@ -134,7 +134,9 @@ class ChangeHistory(Actions):
             self._verify(task_id, change, reviewed)
 
     def _verify(self, task_id, change, reviewed):
-        text = self._call(self.leads[0], "status", task_id=task_id)
+        while task_id:
+            text = self._call(self.leads[0], "status", task_id=task_id)
+            task_id = continued_as(text)
         landed = self._landed(change)
         if change.when_stopped is None:
             assert landed == set(change.wishes), text
@@ -233,7 +235,7 @@ class ChangeHistory(Actions):
     def _read(self, lead, seconds):
         """Read a lead's tasks, and have their questions answered. Return True if there are none."""
         response = self._call(lead, "status", wait_seconds=seconds)
-        for task_id, text in _REPORT.findall(response):
+        for task_id, text in self._reports(response):
             change = self.changes[task_id]
             question = re.search(r"question_id ([\w:-]+)", text)
             if "has not started:" in text and self.rng.random() < 0.5:
@@ -250,11 +252,14 @@ class ChangeHistory(Actions):
     def _call(self, lead, tool, **arguments):
         response = lead.call(tool, **arguments)
         self._note("response", tool, json.dumps(arguments), json.dumps(response))
-        for task_id, text in _REPORT.findall(response):
+        for task_id, text in self._reports(response):
             if task_id not in self.changes:
                 self.changes[task_id] = self._unacknowledged.pop(WISH.search(text)[0])
             self._check_report(self.changes[task_id], text)
         return response
+
+    def _reports(self, response):
+        return [(self._delegated_as(task_id), text) for task_id, text in _REPORT.findall(response)]
 
     def _check_report(self, change, text):
         git = self.project.git

@@ -3,6 +3,7 @@
 import json
 import re
 import subprocess
+import sys
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
@@ -24,6 +25,13 @@ from tests.support.waiting import until
 
 SCRIPTED = {"program": AGENT, "name": "scripted", "count": 2}
 ASKS = "waits for the user's answer"
+# It saves its prompt, and requests changes for as long as the change has a file `bug`.
+_REVIEWER = r"""
+prompt=$(cat); echo "$prompt" >> $SCRIPTED_SESSIONS/reviews
+id=$(echo "$prompt" | sed -n 's/.*{"review": "\([^"]*\)".*/\1/p' | tail -1)
+decision=approve; test -e bug && decision=request-changes
+printf '{"review": "%s", "decision": "%s", "comment": "> sh rm -f bug"}' $id $decision
+"""
 _SHORT_WAITS = """
 import sys
 if sys.orig_argv[-2:] == ["tessera.team.supervisor.lead_requests", "start"]:
@@ -41,8 +49,21 @@ def users_files(root):
     return {name: files[name].read_bytes() for name in names}
 
 
+def critic_in(team):
+    """Return the settings of a scripted reviewer."""
+    script = team.sessions / "critic"
+    script.write_text(_REVIEWER)
+    return {"command": f"sh {script}", "name": "critic"}
+
+
 def question_id(status):
     return re.search(r"question_id (\w+)", status)[1]
+
+
+def continued_as(response):
+    """Return the id of the task with which a status or a message says that the work continues, or None."""
+    found = re.search(r"^The work continues as task (\S+)\.$", response, re.MULTILINE)
+    return found and found[1]
 
 
 def snapshot_refs(project):
@@ -67,11 +88,15 @@ class Lead(McpClient):
         return found[1]
 
     def until(self, task_id, pattern):
-        """Return the first status of a task that matches."""
+        """Return the first status of a task, or of its last follow-up, that matches."""
         seen = []
 
         def matches():
+            nonlocal task_id
             seen[:] = [self.call("status", task_id=task_id, wait_seconds=0.3)]
+            if follow_up := continued_as(seen[0]):
+                task_id = follow_up
+                return False
             return re.search(pattern, seen[0])
 
         try:
@@ -156,6 +181,13 @@ class Team(ExitStack):
         port = int(process.stdout.readline().rpartition(":")[2])
         return RunningService(port, Path(store), log, process, key)
 
+    def python(self, code):
+        """Run a program that uses the library in the repository, and return what it prints."""
+        command = [sys.executable, "-c", f"import tessera\n{code}"]
+        return subprocess.check_output(
+            command, cwd=self.project.path, env=self.project.env, text=True
+        ).strip()
+
     def web_ui(self):
         """Run `tessera serve`, and return a client that has signed in."""
         service = self.serve()
@@ -165,7 +197,8 @@ class Team(ExitStack):
 
     def end_supervisor(self):
         """Stop the supervisor, as a reboot does."""
-        self.supervisor().terminate()
+        if supervisor := self.supervisor():
+            supervisor.terminate()
         until(lambda: not (self.supervisor() or is_held(self.records.lock)))
 
     def lead(self, directory=None, *options, program=TESSERA):

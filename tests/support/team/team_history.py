@@ -20,7 +20,7 @@ from tests.support.waiting import until
 AMPLE_USD = 1_000
 # Each turn performs all of these, so a kill between two steps loses none.
 _STEPS = "sh sleep 1\nshow cat version"
-_ENDING = re.compile(r"^(delegated-\w+) \|.* (done by|failed,|was cancelled).*\n> (.*)", re.MULTILINE)
+_ENDING = re.compile(r"^([\w-]+) \|.* (done by|failed,|was cancelled).*\n> (.*)", re.MULTILINE)
 _WEIGHTS = {
     "delegate": 8,
     "tell": 3,
@@ -67,6 +67,11 @@ class Actions:
                 victim.kill()
             if self._up and victim.pid == self._up.pid:
                 self._up.wait()
+
+    def _delegated_as(self, task_id):
+        """Return the id that `delegate` has returned for a task, its retry or its follow-up."""
+        change = self.project.store.code_change(task_id).change
+        return self._delegated_as(change.follows) if change.follows else change.change_id
 
     def _supervisors(self):
         return list(filter(None, [self.team.supervisor()])) + self._running("lead_requests start")
@@ -170,7 +175,8 @@ class History(Actions):
         response = lead.call(tool, **arguments)
         self._note("response", tool, json.dumps(response))
         for task_id, ending, text in _ENDING.findall(response):
-            self.received[task_id].append(int(text) if ending == "done by" and text.isdigit() else text)
+            version = int(text) if ending == "done by" and text.isdigit() else text
+            self.received[self._delegated_as(task_id)].append(version)
         return response
 
     # The machine

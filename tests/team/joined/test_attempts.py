@@ -5,11 +5,13 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from tessera.changes.calls import CALL, Call, Change
-from tessera.changes.competing_attempts import Attempts
-from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUES, attempt_ids
+from tessera.changes.assignments import Assignment, Merge, with_assignment
+from tessera.changes.change import Work
+from tessera.changes.events import Merged, Submitted
+from tessera.changes.names import attempt_ids
 from tessera.changes.reviews import diffs, questions
 from tessera.changes.reviews.verdicts import Review
+from tessera.changes.stored import Landed
 from tessera.core.names import TEAM_QUEUE
 from tessera.core.task_addresses import reserved_address
 from tessera.team.agents import agent_tools, prompts
@@ -27,9 +29,10 @@ TEXT = "Export the invoices as a spreadsheet"
 
 
 def delegate(store, sender):
-    brief = {"text": TEXT, CALL: msgspec.to_builtins(Call(change=Change("main", attempts=tuple(IDS))))}
-    for queue in TEAM_QUEUES:
-        store.define_queue(queue, max_attempts=1, lease_seconds=600, heartbeat_seconds=600)
+    brief = with_assignment({"text": TEXT}, Assignment(merge=Merge("main", ADDRESS, attempts=tuple(IDS))))
+    store.define_queue(
+        TEAM_QUEUE, max_attempts=1, lease_seconds=600, heartbeat_seconds=600, coding_agents=True
+    )
     for task_id in IDS:
         store.enqueue(TEAM_QUEUE, brief=brief, task_id=task_id, title=TEXT, sender=sender, recipient=ADDRESS)
     return [store.claim(TEAM_QUEUE, f"w{number}", addresses=[ADDRESS]) for number in range(len(IDS))]
@@ -38,11 +41,11 @@ def delegate(store, sender):
 def offer(store, lease):
     """Finish an attempt, and ask the user about it."""
     task_id = lease.task_id
-    store.enqueue(
-        TEAM_LANDINGS, kind="land", brief={"task": task_id}, task_id=f"land:{task_id}", recipient=ADDRESS
+    submitted = Submitted(Work("b", "c" * 40), lands=True)
+    store.advance_code_change(
+        task_id, submitted, fencing_token=lease.fencing_token, output={"answer": "Done."}
     )
-    store.submit(task_id, lease.fencing_token, {"answer": "Done."}, task_id)
-    landing = store.claim(TEAM_LANDINGS, "lander", addresses=[ADDRESS])
+    landing = store.claim(TEAM_QUEUE, "lander", addresses=[ADDRESS])
     packed = diffs.pack(diffs.parse(b""), 1_000)
     review = Review("c" * 40, "b", TEXT, "main", "d" * 40, "0", packed, (task_id,), attempt="1 of 3")
     held = landing.task_id, landing.fencing_token
@@ -75,13 +78,13 @@ def test_the_lead_is_woken_once_to_pick_and_once_for_the_result(cluster, store, 
     (prompt,) = lead.prompts
     assert (prompt.count("is ready to be picked"), prompt.count("| failed")) == (2, 1)
 
-    (asked,) = store.questions(f"land:{IDS[0]}", open=True).questions
+    (asked,) = store.questions(IDS[0], open=True).questions
     store.answer(asked.question_id, {"decision": "approve", "commit": "c" * 40})
-    landing = store.claim(TEAM_LANDINGS, "lander", addresses=[ADDRESS])
-    Attempts(store, store.task(IDS[0])).drop_rivals()
+    landing = store.claim(TEAM_QUEUE, "lander", addresses=[ADDRESS])
     cluster.sleep(100)
     assert len(lead.prompts) == 1
-    store.submit(landing.task_id, landing.fencing_token, {"landed": "c" * 40, "into": "main"}, "landed")
+    merged = Merged(Landed("c" * 40, "main", "b"))
+    store.advance_code_change(landing.task_id, merged, fencing_token=landing.fencing_token)
     cluster.sleep(100)
 
     (_, result) = lead.prompts

@@ -11,6 +11,9 @@ from mcp import Client, StdioServerParameters
 from mcp.client.stdio import stdio_client
 
 import tessera
+from tessera.changes.change import Work
+from tessera.changes.events import Submitted
+from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.purposes import FOR_PERSON, Purpose
 from tests.server.running import serving
 from tests.team.joined.joined_agents import enqueue, ignores, machine, store  # noqa: F401
@@ -82,7 +85,7 @@ def test_a_sender_starts_its_step_that_a_team_holds_after_a_failure(store, machi
 
 @pytest.mark.parametrize("queue", ["agent-limits", "q.landing", "q.forge"])
 def test_the_teams_own_tasks_are_out_of_reach(store, machine, queue):
-    store.define_queue("q.landing")
+    store.define_queue("q", coding_agents=True)
     store.define_queue(queue)
     for task_id in ("leased", "ready"):
         store.enqueue(queue=queue, kind="k", brief={}, task_id=task_id)
@@ -104,6 +107,25 @@ def test_the_teams_own_tasks_are_out_of_reach(store, machine, queue):
         assert agent.call(tool, **arguments)["code"] == "forbidden", tool
     assert agent.call("note", text="It is urgent.", queue=queue) == "Noted."
     assert [task.state for task in store.overview(queue).tasks] == ["leased", "ready"]
+
+
+def test_a_change_that_the_merge_worker_has_is_out_of_reach(store, machine):
+    store.define_queue("q", coding_agents=True)
+    enqueue(store, "change")
+    submitted = Submitted(Work("b", "abcd"), lands=True)
+    store.advance_code_change("change", submitted, fencing_token=store.claim("q", "team").fencing_token)
+    token = store.claim("q", "lander", addresses=[DEFAULT_LANDER]).fencing_token
+    lease = {"task_id": "change", "fencing_token": token}
+    agent = machine.start(ignores, tools="joined-all")
+
+    for tool, arguments in (
+        ("claim", {"addresses": [DEFAULT_LANDER]}),
+        ("heartbeat", {**lease, "checkpoint": {"review": {"approvers": ["ann"]}}}),
+        ("submit", {**lease, "output": "allow"}),
+        ("enqueue", {"queue": "q", "kind": "land", "brief": {}, "recipient": DEFAULT_LANDER}),
+    ):
+        assert agent.call(tool, **arguments)["code"] in ("forbidden", "invalid_request"), tool
+    assert [(task.state, task.worker) for task in store.tasks("q").tasks] == [("leased", "lander")]
 
 
 def test_an_applications_queue_with_a_similar_name_stays_open(store, machine):

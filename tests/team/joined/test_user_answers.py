@@ -21,6 +21,7 @@ from tessera.team.joined import joined_session
 from tessera.team.joined.tools.user_answers import QuestionForm
 from tessera.team.setup import mcp_config
 from tests.support.reviews import COMMIT, FILES, park_for_review
+from tests.support.team.task_states import Scenario
 from tests.team.joined.joined_agents import ignores, machine, store  # noqa: F401
 
 # ruff: noqa: F811
@@ -110,7 +111,10 @@ def test_a_program_that_asks_first_gets_the_command_for_its_prompt(store, lead, 
 
 
 def test_a_lead_hears_that_an_allowed_change_has_yet_to_land(store, lead):
-    question_id = park(store, purpose="landing", queue="team-agents.landing")
+    scenario = Scenario(store)
+    scenario.add("t")
+    store.park(*scenario.claim(scenario.finish("t")), "May it?", input_schema=ALLOW, purpose="landing")
+    question_id = store.questions("t").questions[0].question_id
 
     assert "Nothing has landed yet, so do not push" in reply(lead, question_id, answer="allow")
 

@@ -9,8 +9,8 @@ import subprocess
 from contextlib import suppress
 from typing import NamedTuple
 
-from tessera.changes.names import TEAM_QUEUES
 from tessera.core.errors import TesseraError
+from tessera.core.names import TEAM_QUEUE
 from tests.support.team.change_history import AGENT, CHECK, WISH, WORKSPACE
 from tests.support.team.team_history import AMPLE_USD, Actions
 from tests.support.waiting import until
@@ -46,8 +46,7 @@ class PlaceHistory(Actions):
             workspace=WORKSPACE,
             budgets={"team-agents": {"day_usd": AMPLE_USD}},
         )
-        for queue in TEAM_QUEUES:
-            self.project.store.define_queue(queue, backoff_base_seconds=0, max_attempts=20)
+        self.project.store.define_queue(TEAM_QUEUE, backoff_base_seconds=0, max_attempts=20)
         self.lead = team.lead()
         self.edit()
         self.delegate(FILES, is_contest=True)

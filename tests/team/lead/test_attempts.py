@@ -3,13 +3,10 @@
 import re
 from unittest import mock
 
-import msgspec
 import pytest
 
-from tessera.changes.calls import CALL, Call, Change
-from tessera.changes.competing_attempts import Attempts
-from tessera.changes.lookups import chain_of
-from tessera.changes.names import DROPPED, TEAM_LANDINGS
+from tessera.changes.assignments import Assignment, Merge, with_assignment
+from tessera.changes.change import Ending
 from tessera.changes.problems import Kind
 from tessera.landing.merging import destinations
 from tessera.landing.merging.destinations import Destination
@@ -41,7 +38,7 @@ def ready(lead, *steps, **arguments):
 
 
 def is_dropped(project, task_id):
-    return chain_of(project.store, task_id).last.cancel_reason == DROPPED
+    return project.store.code_change(task_id).change.ending is Ending.DROPPED
 
 
 def approve(project, asked):
@@ -192,7 +189,7 @@ def test_an_attempt_hears_of_no_rival_and_a_dependent_outlasts_one_that_fails(te
 def approved_rivals(project, **branches):
     """Finish two attempts that need no further approval."""
     branches = branches or {"a": {"a.txt": "text"}, "b": {"b.txt": "text"}}
-    brief = {CALL: msgspec.to_builtins(Call(change=Change("main", attempts=("a", "b"))))}
+    brief = with_assignment({}, Assignment(merge=Merge("main", attempts=("a", "b"))))
     finish(project, branches, briefs=dict.fromkeys(branches, brief))
 
 
@@ -253,10 +250,7 @@ def test_attempts_compete_for_any_destination(team, project, lead, place):
     for asked in project.store.questions(open=True).questions:
         approve(project, asked)
 
-    until(
-        lambda: all(each.state in ("done", "cancelled") for each in project.store.tasks(TEAM_LANDINGS).tasks),
-        60,
-    )
+    until(lambda: not project.store.code_changes(unfinished=True).changes, 60)
     found = exports(project, "export") if "branch" in place else list(project.path.glob("export-*"))
     assert (len(found), exports(project)) == (1, [])
 

@@ -7,7 +7,7 @@ from contextlib import suppress
 import psutil
 import pytest
 
-from tessera.changes.names import TEAM_LANDINGS
+from tessera.core.names import TEAM_QUEUE
 from tests.support.long_runs import slow_after
 from tests.support.team.project import AGENT_SCRIPT, Project
 from tests.support.team.started_team import Team
@@ -51,7 +51,7 @@ def approve(project, lead, task_id):
 
 
 def wait_for_a_repair(project):
-    until(lambda: project.store.find_tasks(queue=TEAM_LANDINGS, state="done").tasks)
+    until(lambda: any(each.change.round for each in project.store.code_changes().changes))
 
 
 @pytest.mark.parametrize("command", slow_after(1, ["cancel", "tasks cancel"]))
@@ -179,7 +179,7 @@ def test_a_failed_landing_continues_after_retry_or_tell(team, project):
     first = lead.change("await start", "write a a")
     second = lead.change("await start", "write b b")
     until(project.worktrees)
-    project.store.define_queue(TEAM_LANDINGS, max_attempts=1)
+    project.store.define_queue(TEAM_QUEUE, max_attempts=1)
     (team.sessions / "start").touch()
     assert all("It is on the branch" in lead.result(each) for each in (first, second))
     (team.sessions / "go").touch()
@@ -253,8 +253,9 @@ def test_a_chain_keeps_its_branch_if_a_command_interrupts_its_landing(team, proj
         (team.sessions / "go").touch()
         project.run("team", "claude", "--yes")
     else:
+        attempts = project.store.task(task_id).attempts
         with project.start(*command.split()) as up:
-            until(lambda: project.store.task(f"land:{task_id}").attempts > 1)
+            until(lambda: project.store.task(task_id).attempts > attempts)
             (team.sessions / "go").touch()
             output = up.communicate()
         assert (up.returncode, project.files("feature")) == (0, ["README", "a", "b"]), output

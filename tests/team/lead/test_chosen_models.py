@@ -71,7 +71,7 @@ def test_a_model_selects_its_program_and_a_move_drops_it_openly(team, project, l
     moved = lead.call("tell", task_id=task_id, text="Once more", to="other")
 
     assert "The model large is not available there" in moved
-    assert "then other (env). You chose large." in lead.result(task_id)
+    assert "The model that ran: other (env). You chose large." in lead.result(task_id)
     assert models_in(log) == ["large", "large", "other"]
 
 

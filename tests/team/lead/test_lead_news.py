@@ -71,7 +71,7 @@ def test_a_working_agent_has_one_name_a_directory_and_a_command_to_watch_it(team
     assert name in lead.until(task_id, "further round, because it has failed in the merge queue")
     (team.sessions / "repair").touch()
     assert f"done by {name}:" in lead.result(task_id)
-    assert "could not be merged, because it has failed in" in prompts(project, f"again1:{task_id}")[0]
+    assert "could not be merged, because it has failed in" in "".join(prompts(project, task_id)[1:])
 
 
 def test_another_lead_corrects_and_lands_the_change_of_one_that_has_exited(team, project):

@@ -7,7 +7,7 @@ import pytest
 
 from tessera.core.names import TEAM_QUEUE
 from tests.support.team.project import AGENT
-from tests.support.team.started_team import SCRIPTED
+from tests.support.team.started_team import SCRIPTED, continued_as
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.costly
@@ -70,8 +70,8 @@ def test_tell_continues_the_conversation_on_the_current_files(team, project):
     lead.result(task_id)
     project.write("README", "Fixed.")
 
-    assert "continues" in lead.call("tell", task_id=task_id, text=f"log {log}\nshow cat README")
-    assert f"done by second#{task_id[-4:]}:\n> Fixed." in lead.result(task_id)
+    follow_up = continued_as(lead.call("tell", task_id=task_id, text=f"log {log}\nshow cat README"))
+    assert f"done by second#{follow_up[-4:]}:\n> Fixed." in lead.result(follow_up)
     lead.call("tell", task_id=task_id, text=f"log {log}\nprompt")
     text = lead.result(task_id)
 

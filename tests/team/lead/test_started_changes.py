@@ -5,28 +5,18 @@ import re
 
 import pytest
 
-from tessera.changes.names import TEAM_LANDINGS
 from tests.support.team.agent_dialogue import prompts
-from tests.support.team.started_team import SCRIPTED
+from tests.support.team.started_team import SCRIPTED, continued_as, critic_in
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.costly
 
 LANDING = {"check": "test ! -e broken", "strategy": "squash", "gates": True}
-# It saves its prompt, and requests changes for as long as the change has a file `bug`.
-REVIEWER = r"""
-prompt=$(cat); echo "$prompt" >> $SCRIPTED_SESSIONS/reviews
-id=$(echo "$prompt" | sed -n 's/.*{"review": "\([^"]*\)".*/\1/p' | tail -1)
-decision=approve; test -e bug && decision=request-changes
-printf '{"review": "%s", "decision": "%s", "comment": "> sh rm -f bug"}' $id $decision
-"""
 
 
 @pytest.fixture
 def critic(team):
-    script = team.sessions / "critic"
-    script.write_text(REVIEWER)
-    return {"command": f"sh {script}", "name": "critic"}
+    return critic_in(team)
 
 
 def commit_in(text):
@@ -133,7 +123,7 @@ def test_a_reviewers_findings_go_back_to_the_authors_conversation(team, project,
     assert re.search(r"Approved by .*, reviewer agent\.", text)
     assert "Not reviewed. swarm.toml turns the default review off." in unreviewed
     assert project.files() == ["README", "a", "b"]
-    rounds = [team.project.store.handover(each).checkpoint for each in (reviewed, f"again1:{reviewed}")]
+    rounds = [each.agent for each in project.store.code_change(reviewed).rounds]
     assert rounds[0]["session"] == rounds[1]["session"]
     assert (team.sessions / "reviews").read_text().count('{"review": ') >= 2
     assert "Dependencies are not installed" in (team.sessions / "reviews").read_text()
@@ -162,7 +152,7 @@ def test_a_second_review_has_the_whole_summary_and_explains_the_deleted_files(te
     summaries = re.findall(r"author's summary\s+```(.*?)```", reviews, re.S)
     assert ["Adds a." in each for each in summaries] == [True, True]
     assert "`git status` shows those\ndeletions, but they are not part of the change" in reviews
-    assert "because a reviewer agent has requested changes." in prompts(project, f"again1:{task_id}")[0]
+    assert "because a reviewer agent has requested changes." in "".join(prompts(project, task_id)[1:])
 
 
 def test_a_lead_cannot_replace_the_users_reviewer(team, critic):
@@ -184,8 +174,8 @@ def test_a_repair_goes_to_the_agent_that_wrote_the_change(team, project):
 
     for task_id in ids:
         assert "done by" in lead.result(task_id)
-        workers = {project.store.results(each)[-1].worker for each in (task_id, f"again1:{task_id}")}
-        assert len(workers) == 1
+        first, repair = project.store.code_change(task_id).rounds
+        assert first.worker == repair.worker
 
 
 def test_the_user_sees_the_diff_and_only_they_can_approve_it(team, project):
@@ -284,8 +274,8 @@ def test_a_follow_up_that_changes_nothing_leaves_the_change_landed(team, project
     text = lead.result(task_id)
 
     assert "is still landed" in text
-    assert commit_in(text) == first
-    assert 'Changed files (1): ["a"]' in text
+    assert f"which have landed: {first}." in text
+    assert commit_in(lead.call("status", task_id=task_id)) == first
 
 
 def test_a_message_after_the_landing_gives_a_further_commit_from_the_same_conversation(team, project, critic):
@@ -295,8 +285,10 @@ def test_a_message_after_the_landing_gives_a_further_commit_from_the_same_conver
     task_id = lead.change(f"log {log}", "write a large", "report done Large.", to="scripted", review="critic")
     first = commit_in(lead.result(task_id))
 
-    lead.call("tell", task_id=task_id, text=f"Make it smaller\nlog {log}\nwrite a small\nreport done Small.")
-    text = lead.result(task_id)
+    message = f"Make it smaller\nlog {log}\nwrite a small\nreport done Small."
+    follow_up = continued_as(lead.call("tell", task_id=task_id, text=message))
+    assert [each.task_id for each in project.store.sent_tasks().tasks] == [follow_up]
+    text = lead.result(follow_up)
 
     assert subjects(project)[:2] == ["Make it smaller", "Change"]
     assert project.git("rev-parse", "main").startswith(commit_in(text))
@@ -305,7 +297,7 @@ def test_a_message_after_the_landing_gives_a_further_commit_from_the_same_conver
     assert "Large." not in text
     assert len(set(log.read_text().splitlines())) == 1
     assert "Make it smaller" in (team.sessions / "reviews").read_text()
-    assert "such as `Subject: " in "".join(prompts(project, f"again1:{task_id}"))
+    assert "such as `Subject: " in "".join(prompts(project, follow_up))
 
 
 @pytest.mark.parametrize("tool", ["tell", "cancel"])
@@ -336,8 +328,9 @@ def test_a_landing_continues_after_its_worker_is_killed(team, project):
     lead.until(task_id, "running until")
 
     (lander,) = (each for each in team.supervisor().children() if each.cmdline()[-1:] == ["land"])
+    attempts = project.store.task(task_id).attempts
     lander.kill()
-    until(lambda: project.store.task(f"land:{task_id}").attempts > 1, 60)
+    until(lambda: project.store.task(task_id).attempts > attempts, 60)
     go.touch()
 
     assert "done by" in lead.result(task_id)
@@ -365,4 +358,4 @@ def test_beside_a_team_a_change_still_lands_in_its_leads_branch(team, project):
         up.terminate()
 
     assert (project.files("main"), project.files("feature")) == (["README"], ["README", "a"])
-    assert project.store.backlog(TEAM_LANDINGS).ready == 0
+    assert project.store.code_changes(unfinished=True).changes == []

@@ -71,6 +71,32 @@ def test_the_agent_finishes_a_stub_and_one_command_undoes_that(lead, project):
     assert "In your files, uncommitted" in project.run("show", report.split()[0])
     undo(report)
     assert checkout_of(project) == before
+    undone = lead.result(report.split()[0])
+    assert ("It is no longer in the user's files" in undone, "To undo it" in undone) == (True, False)
+    status = project.run("status")
+    assert ("is not there" in status, "In your files" in status) == (True, False), status
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("command", ["merge", "rebase"])
+def test_the_users_conflict_is_resolved_or_refused_before_an_agent_runs(lead, project, command):
+    project.git("switch", "--quiet", "-c", "other")
+    project.commit("notes", "theirs")
+    project.git("switch", "--quiet", "main")
+    project.commit("notes", "ours")
+    with pytest.raises(subprocess.CalledProcessError):
+        project.git(command, "other")
+
+    if command == "merge":
+        assert "applied to the user's files" in lead.result(lead.change("write notes both", uncommitted=True))
+        assert text_of(project, "notes") == "both"
+        project.git("commit", "--quiet", "--all", "--no-edit")
+        assert project.git("rev-parse", "main^2") == project.git("rev-parse", "other")
+    else:
+        refusal = lead.error("delegate", text="Resolve it", worktree="change", uncommitted=True)
+        assert re.search("no agent was started: .*rebase", refusal), refusal
+        assert project.store.code_changes().changes == []
+        project.git("rebase", "--abort")
 
 
 @pytest.mark.costly

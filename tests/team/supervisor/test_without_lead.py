@@ -7,9 +7,7 @@ import pytest
 
 import tessera
 from tessera.core.locations.repository_store import recorded, repository_of
-from tessera.core.runtime import real_runtime
 from tessera.team.agents.launching.programs import TESSERA
-from tessera.team.started.launching import Restarts
 from tessera.team.started.records import Records
 from tessera.team.supervisor import locks
 from tests.support.team import mcp_client
@@ -59,7 +57,7 @@ def test_a_step_waits_without_a_worker_for_an_approval_of_its_need(team, project
     asked = project.store.questions(open=True).questions[0]
     assert team.supervisor()
     verdict = {"decision": "approve", "commit": project.outputs(first)[0]["commit"]}
-    project.store.answer(asked.question_id, verdict)  # the library starts no supervisor
+    project.store.answer(asked.question_id, verdict)
 
     until(lambda: project.holds("main:b"))
 
@@ -83,19 +81,19 @@ def test_a_corrected_key_reaches_the_agents(team, project, starter):
     until(lambda: project.holds("main:a"))
 
 
-def test_a_watching_command_does_not_restart_what_the_user_has_stopped(team, project):
+def test_reading_does_not_restart_what_the_user_has_stopped(team, project):
     team.set_up(landing=LANDING)
     lead = team.lead()
     task_id = lead.change("sh sleep 600")
     until(lambda: project.store.task(task_id).state == "leased")
     lead.kill()
-    runtime = real_runtime()
-    watch = Restarts(team.records, lambda: project.env, runtime, runtime.elapsed_us())
+    ui = team.web_ui()
 
     team.end_supervisor()
 
     assert project.store.task(task_id).state == "ready"
-    assert (watch.poll(lambda: project.store), team.supervisor()) == ("", None)
+    assert all("has exited" in text for text in (project.run("status"), ui.get("/admin").text))
+    assert team.supervisor() is None
 
 
 def by_http(team, question_id, store):
@@ -112,12 +110,14 @@ def by_mcp(team, question_id, store):
 
 
 def by_another_lead(team, question_id, store):
-    lead = team.lead()
-    lead.call("status")
-    store.answer(question_id, "2026")
+    team.lead().call("answer", question_id=question_id, answer="2026")
 
 
-@pytest.mark.parametrize("answer", [by_http, by_mcp, by_another_lead])
+def by_python(team, question_id, store):
+    team.python(f"tessera.open().answer({question_id!r}, '2026')")
+
+
+@pytest.mark.parametrize("answer", [by_http, by_mcp, by_another_lead, by_python])
 def test_an_answer_through_any_interface_restarts_the_supervisor(team, project, answer, monkeypatch):
     monkeypatch.chdir(project.path)
     project.env["TESSERA_STORE"] = store = str(project.path / ".git" / "team.db")

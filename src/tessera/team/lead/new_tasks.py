@@ -19,7 +19,7 @@ from tessera.changes import acceptance
 from tessera.changes.assignments import Assignment, Delivery, Merge, with_assignment
 from tessera.changes.change import Phase
 from tessera.changes.git_history.branches import Branches
-from tessera.changes.lookups import find_change
+from tessera.changes.lookups import find_change, newest_change
 from tessera.changes.models import StoredChange
 from tessera.core import text_tasks
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound
@@ -87,6 +87,16 @@ def task_fields(store: Tessera, text: str, sender: str, origin: str, parent: Lea
         return basics | text_tasks.fields(quoted_text, labels)
     scope = {"queue": parent.queue, "effect_class": parent.effect_class, "priority": parent.priority}
     return basics | scope | text_tasks.fields(quoted_text, labels)
+
+
+def with_follow_ups(store: Tessera, task_ids: list[str]) -> list[str]:
+    """Return the ids of the tasks that come first, and those of their unfinished follow-ups."""
+    earlier = set(task_ids)
+    for task_id in task_ids:
+        found = find_change(store, task_id)
+        if found and found.change.followed_by and not (newest := newest_change(store, task_id)).has_ended:
+            earlier.add(newest.task.task_id)
+    return sorted(earlier)
 
 
 def dependency_fields(store: Tessera, earlier: list[str], *, are_needed: bool) -> dict[str, list[str]]:

@@ -39,7 +39,8 @@ class OtherLeads:
 
     def overview(self) -> str:
         """Return a line for each of the most relevant tasks, or "" if there are none."""
-        shown = sorted(self._tasks[::-1], key=_has_ended)[:SHOWN_MAX]
+        newest_first = self._tasks[::-1]
+        shown = sorted(newest_first, key=_has_ended)[:SHOWN_MAX]
         if not shown:
             return ""
         reports = Reports(self._session)

@@ -123,7 +123,7 @@ class Sender:
         session = self._session
         agents = [self._recipient(attempt, held) for attempt in attempts.requests_in(request)]
         recipient, model = agents[0]
-        after = sorted({self._follow_up_of(task_id) for task_id in request.earlier()})
+        after = new_tasks.with_follow_ups(session.store(), request.earlier())
         parent = new_tasks.parent_among(held, request.part_of)
         waiter = parent if parent and new_tasks.may_wait(session.store(), parent, after) else None
         origin = origin_of(waiter.task_id if waiter else session.conversation() or self._run_id)
@@ -142,13 +142,6 @@ class Sender:
             identity.append("needs")
         fields |= new_tasks.dependency_fields(session.store(), after, are_needed=bool(request.needs))
         return _NewTask(fields, [*identity, *agents[1:]], assignment, agents, origin, parent, waiter)
-
-    def _follow_up_of(self, task_id: str) -> str:
-        """Return the id of a task's last follow-up, or else `task_id`."""
-        found = find_change(self._session.store(), task_id)
-        if found is None or found.change.followed_by is None:
-            return task_id
-        return newest_change(self._session.store(), task_id).task.task_id
 
     def _enqueue(self, new: _NewTask, task_ids: list[str]) -> None:
         session = self._session
@@ -280,7 +273,12 @@ class Sender:
     def _own(self, task_id: str, held: Held) -> TaskView:
         """Return a task of this sender, or its last follow-up. The job of an exited lead is taken over."""
         session = self._session
-        task = session.store().task(self._follow_up_of(task_id), follow=True)
+        store = session.store()
+        task = (
+            newest_change(store, task_id).task
+            if find_change(store, task_id)
+            else store.task(task_id, follow=True)
+        )
         is_from_conversation = (task.labels or {}).get(ORIGIN) == origin_of(
             session.conversation() or self._run_id
         )
