@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Any
-from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -12,16 +10,14 @@ from tessera import Tessera
 from tessera.cli.workers.plan_files import PlanFile
 from tessera.core.runtime import real_runtime
 from tessera.landing.dependencies import task_status
-from tessera.landing.lifecycle import team_tasks
 from tessera.repository.git.checkout import Checkout
-from tessera.team.agents.dependency_gate import Gate
 from tessera.team.supervisor.idle import Drain
 from tessera.testing import World
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.project import Project
 from tests.support.team.reports import report_lines
 from tests.support.team.shell_workers import QUEUE, Workers
-from tests.support.team_store import SampleTeam
+from tests.support.team.task_states import Scenario
 
 pytestmark = pytest.mark.costly
 
@@ -45,7 +41,7 @@ def tally(project: Project) -> str:
     ("script", "command", "expected"),
     [
         (NOTHING, "accept a", "1 landed, 1 finished without changes"),
-        (UNDONE, "accept land:a", "1 landed, 1 finished without changes"),
+        (UNDONE, "accept a", "1 landed, 1 finished without changes"),
         (NOTHING, "accept a --refuse", "1 blocked, 1 rejected"),
         (NOTHING, "redo a 'It is not.'", "2 landed"),
     ],
@@ -86,9 +82,12 @@ def test_a_later_dependent_asks_first_also_after_a_requeue(
     workers.drain(gates=True)
     assert tally(project) == "1 finished without changes"
     workers.task("b", "touch b", depends_on=["a"])
-    assert "needs acceptance" in workers.drain(gates=True)
+    workers.drain(gates=True)
+    assert "changed nothing" in project.store.task("b").park_reason
     assert not workers.prompts("b")
-    cli.paste("tessera answer a accept")
+    cli.paste("tessera resume b run")
+    workers.drain(gates=True)
+    assert workers.prompts("b")
 
 
 @pytest.mark.parametrize(
@@ -111,16 +110,10 @@ def test_subtasks_can_deliver_for_their_parent(project: Project, workers: Worker
     workers.task("a", NOTHING)
     store.split("a", store.claim(QUEUE, "w").fencing_token, [{"kind": "code", "brief": {}}])
     (child,) = store.task("a").children
-    output = {"answer": "", "branch": None, "outcome": "no_change"}
-    for task_id in (child, "a"):
-        store.submit(task_id, store.claim(QUEUE, "w").fencing_token, output, task_id)
-    if not asks:
-        landings = team_tasks.define_queue_for(store, QUEUE)
-        team_tasks.enqueue_landing(store, QUEUE, child, "A part", [])
-        lease = store.claim(landings, "w")
-        store.submit(lease.task_id, lease.fencing_token, {"landed": "abcd", "into": "main"}, "landed")
+    workers.scripts(child, NOTHING if asks else "touch part")
     workers.task("b", NOTHING, depends_on=["a"])
     assert ("needs acceptance" in workers.drain(gates=True)) is asks
+    assert bool(workers.prompts("b")) is not asks
 
 
 def test_a_dependent_asks_for_itself_if_no_landing_can(
@@ -157,21 +150,16 @@ def test_only_a_report_is_ticked_without_acceptance(
     assert tally(project) == "2 finished without changes"
 
 
-def test_a_refusal_that_retention_removes_does_not_become_an_acceptance(store: Tessera, world: World) -> None:
-    workers = SampleTeam(store, QUEUE)
-    first = workers.start(workers.add("First"))
-    team_tasks.enqueue_landing(store, QUEUE, first, "First", [])
-    workers.submit(first, {"answer": "", "branch": None, "outcome": "done"})
-    lease = store.claim(workers.landings, "lander")
-    store.submit(lease.task_id, lease.fencing_token, {"landed": None, "why": "No."}, "refused")
-    workers.submit(workers.start(workers.add("The newest result is kept")), {})
-    second = workers.add("Second", [first])
-    store.set_retention("tasks", workers.landings, 1)
+def test_retention_does_not_turn_a_refusal_into_an_acceptance(store: Tessera, world: World) -> None:
+    scenario = Scenario(store)
+    scenario.add("first")
+    scenario.reject(scenario.finish("first"))
+    scenario.add("second", depends_on=["first"])
+    store.set_retention("tasks", "work", 1)
     world.pass_seconds(2 * 86_400)
     store.remove_expired()
-    context = Mock(lease=store.claim(QUEUE, "agent"), handover=store.handover(second))
-    handler = Gate(store, Mock(), has_lander=True).guard(AsyncMock())
-    assert "changed nothing" in repr(asyncio.run(handler(context.lease, context)))
+
+    assert [each.state for each in scenario.lease("second").dependencies] == ["cancelled"]
 
 
 def test_a_change_that_another_task_has_landed_needs_acceptance(

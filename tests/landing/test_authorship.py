@@ -3,7 +3,9 @@
 import pytest
 
 from tessera.changes import steering
-from tessera.changes.names import RETURNED
+from tessera.changes.change import RETURNED
+from tessera.changes.models import Round
+from tessera.core.names import CALL_KIND
 from tessera.landing.lifecycle import commit_message
 from tessera.landing.lifecycle.commit_message import without_ci_markers
 from tessera.landing.provenance.verification import verify
@@ -47,9 +49,9 @@ def test_a_repaired_change_keeps_its_author_subject_and_summaries(project, worke
 
 
 def test_a_redo_of_landed_work_has_its_own_author(project, workers):
-    workers.task("a", "echo 1 > a; echo First.", "echo 2 > a; echo Second.")
+    workers.task("a", "echo 1 > a; echo First.")
     workers.drain()
-    steering.redo(project.store, "a", "Again.", "Ann")
+    workers.scripts(steering.redo(project.store, "a", "Again.", "Ann"), "echo 2 > a; echo Second.")
 
     workers.work(model="second")
     workers.land()
@@ -59,10 +61,18 @@ def test_a_redo_of_landed_work_has_its_own_author(project, workers):
 
 
 def test_a_repairer_does_not_replace_an_author_whose_task_was_removed(project):
-    returned = {"branch": "b", "commit": "abcd", "task": "removed", "times": 1, "summary": "Added."}
-    task = project.store.task(project.store.enqueue(queue="fixes", kind="code", brief={RETURNED: returned}))
+    returned = {
+        "branch": "b",
+        "commit": "abcd",
+        "tasks": ["removed"],
+        "causes": ["gates"],
+        "summary": "Added.",
+    }
+    task_id = project.store.enqueue(queue="fixes", kind=CALL_KIND, brief={RETURNED: returned})
+    found = project.store.code_change(task_id)
+    last = Round(found.change.round, task_id, output={"message": "Add\n\nAgent: claude\n"})
 
-    parts = commit_message.contributions(project.store, task, {"message": "Add\n\nAgent: claude\n"})
+    parts = commit_message.contributions(project.store, found, last)
 
     assert commit_message.roles(parts)[0] == commit_message.Contribution("claude", None, "Added.")
 

@@ -7,9 +7,7 @@ from contextlib import suppress
 
 import pytest
 
-from tessera.changes.cancelling import Canceller
 from tessera.core.errors import InvalidState
-from tessera.landing.lifecycle import team_tasks
 from tessera.landing.merging.destinations import Destination
 from tessera.repository.checks.checker import Checker
 from tessera.repository.git.checkout import Checkout
@@ -62,7 +60,7 @@ class User:
         known = [task.task_id for task in self.project.store.tasks(QUEUE).tasks if task.task_id in TASKS]
         task_id = self.rng.choice(sorted(known)[-4:])
         with suppress(InvalidState):
-            Canceller(self.project.store, "No.").cancel(task_id)
+            self.project.store.cancel(task_id, "No.")
             self.cancelled.add(task_id)
 
 
@@ -98,7 +96,7 @@ def test_the_target_gains_only_checked_changes_of_uncancelled_tasks(project, wor
         user.act()
         land(project, **settings)
         user.act()
-        if number and all(team_tasks.chain_of(project.store, name).status != "to do" for name in TASKS):
+        if number and all(project.store.code_change(name).has_ended for name in TASKS):
             break
 
     gained = []

@@ -48,7 +48,7 @@ def test_a_good_branch_shows_that_the_target_works(
     land(project, check=check.command)
 
     assert (files(project), check.runs) == ({"good"}, runs)
-    assert outcome(project, "broken")["sent_back_as"]
+    assert outcome(project, "broken")["sent_back"]
 
 
 def test_an_earlier_pass_of_the_target_hides_no_outage(project: Project, tmp_path: Path) -> None:
@@ -68,7 +68,7 @@ def test_a_reworded_target_needs_no_second_check(project: Project, tmp_path: Pat
         until(lambda: check.runs, "the check to start")
         project.git("commit", "--amend", "--only", "-m", "Reworded")
         (tmp_path / "continue").touch()
-        until(lambda: project.outputs("land:t000"), "the branch to land")
+        until(lambda: project.outputs("t000"), "the branch to land")
 
     assert (files(project), check.runs) == ({"mine", "t000.txt"}, 1)
     assert "Reworded" in project.git("log", "main")
@@ -100,7 +100,7 @@ def test_an_outdated_check_is_abandoned(project: Project, tmp_path: Path, push: 
         until(lambda: check.runs == 2, "the second check")
         commit("last", "text")
         (tmp_path / "continue").touch()
-        until(lambda: project.outputs("land:t000"), "the branch to land")
+        until(lambda: project.outputs("t000"), "the branch to land")
 
     assert (files(project), check.runs) == ({"first", "last", "t000.txt"}, 3)
     assert "nothing can land while main changes faster than the check runs" in "".join(messages)
@@ -125,6 +125,6 @@ def test_a_comparison_of_tests_shares_no_installation_with_another_check(
     phases = log.read_text().split()
     assert phases == ["setup", "check", "teardown"] * phases.count("setup")
     assert project.git("show", "main:value") == "1"
-    assert outcome(project, "broken")["sent_back_as"]
+    assert outcome(project, "broken")["sent_back"]
     assert Rule.WEAKENED in outcome(project, "loose")["why"]
     assert project.worktrees() == []

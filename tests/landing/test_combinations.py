@@ -11,14 +11,12 @@ import pytest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
 from tessera.core.timestamps import instant_us
-from tessera.landing.lifecycle import team_tasks
-from tessera.landing.lifecycle.work import Returned
 from tessera.repository import blockers
 from tessera.repository.config import Agents, Workspace
 from tessera.repository.git.repository import Repository
 from tessera.team.agents.launching.programs import TESSERA
 from tests.support.team.in_process import worker_for
-from tests.support.team.landings import LANDINGS, QUEUE, finish, land, outcome
+from tests.support.team.landings import QUEUE, finish, finish_on_top, land, submitted
 from tests.support.team.project import AGENT, Project
 
 pytestmark = pytest.mark.costly
@@ -31,7 +29,9 @@ def add(project: Project, task_id: str, *depends_on: str) -> None:
     project.store.enqueue(queue=QUEUE, kind="code", brief={}, task_id=task_id, depends_on=list(depends_on))
 
 
-def work(project: Project, command: str | None = None, setup: str | None = None) -> str:
+def work(
+    project: Project, command: str | None = None, setup: str | None = None, *, lands: bool = True
+) -> str:
     """Run a command, or else the scripted agent, for one lease without delay. Return the messages."""
     store = project.store
     messages = list[str]()
@@ -39,7 +39,7 @@ def work(project: Project, command: str | None = None, setup: str | None = None)
     if delayed := [task_id for task_id in ready if store.task(task_id).not_before]:
         store.edit_tasks(delayed, delay_seconds=0)
     agents = Agents(command=command) if command else Agents(program=AGENT, answer_wait_seconds=0)
-    with worker_for(project, agents, messages, lands=True, workspace=Workspace(setup=setup)) as worker:
+    with worker_for(project, agents, messages, lands=lands, workspace=Workspace(setup=setup)) as worker:
         assert worker.run_once()
     return "\n".join(messages)
 
@@ -59,31 +59,22 @@ def test_a_dependency_whose_output_does_not_fit_in_the_lease_is_merged(project: 
     for name in names:
         add(project, f"large-{name}")
         lease = store.claim(QUEUE, "agent")
-        output = project.outputs(name)[0] | {"diff": "x" * 900_000}
+        output = submitted(project, name) | {"diff": "x" * 900_000}
         store.submit(lease.task_id, lease.fencing_token, output, lease.task_id)
     add(project, "last", *(f"large-{name}" for name in names))
 
     work(project, "touch last")
 
-    assert project.outputs("last")[0]["files"] == [*names, "last"]
+    assert submitted(project, "last")["files"] == [*names, "last"]
 
 
 def test_a_chain_of_changes_to_one_file_is_squashed_without_conflicts(project: Project) -> None:
-    """`c` starts when `a` has landed, and on top of `b`, which still has the original commit of `a`."""
-    add(project, "a")
-    add(project, "b", "a")
-    add(project, "c", "b")
-    work(project, "echo a >> log")
-    work(project, "echo b >> log")
-    project.store.cancel("land:b", "later")
+    """Each branch still has the original commits of the earlier ones."""
+    finish(project, {"a": {"log": "a"}})
     land(project, strategy="squash")
-    landing = requeue(project, "land:b")
-    work(project, "echo c >> log")
-    for name in (landing, "land:c"):
-        project.store.cancel(name, "later")
 
-    for name in ("land:b", "land:c"):
-        requeue(project, name)
+    for name, earlier, text in (("b", "a", "a\nb"), ("c", "b", "a\nb\nc")):
+        finish_on_top(project, name, earlier, {"log": text})
         assert "sent back" not in land(project, strategy="squash")
 
     assert project.git("show", "main:log").split() == ["a", "b", "c"]
@@ -94,47 +85,31 @@ def test_work_whose_landing_was_cancelled_needs_approval_to_land_with_a_dependen
     project: Project, answer: str
 ) -> None:
     finish(project, {"a": {"a": "unwanted"}})
-    add(project, "b", "a")
-    add(project, "c", "b")
-    work(project, "touch b")
-    work(project, "touch c")
-    project.store.cancel("land:a", "not wanted")
+    project.store.cancel("a", "not wanted")
+    finish_on_top(project, "b", "a", {"b": "text"})
 
     land(project)
 
-    questions = project.store.questions(queue=LANDINGS, open=True).questions
-    assert sorted(question.task_id for question in questions) == ["land:b", "land:c"]
+    questions = project.store.questions(queue=QUEUE, open=True).questions
+    assert [question.task_id for question in questions] == ["b"]
     assert project.files() == ["README"]
     for question in questions:
         project.store.answer(question.question_id, answer)
     land(project)
-    assert project.files() == (["README", "a", "b", "c"] if answer == "allow" else ["README"])
-
-
-def test_work_that_was_sent_back_before_a_crash_does_not_also_land(project: Project) -> None:
-    finish(project, {"a": {"a": "text"}})
-    output = project.outputs("a")[0]
-    returned = Returned(output["branch"], output["commit"], why="It fails.", times=1, task="a")
-    team_tasks.send_back(project.store, project.store.task("a"), returned, "Do a", [])
-
-    land(project)
-
-    assert outcome(project, "a")["sent_back_as"] == "again1:a"
-    assert project.files() == ["README"]
+    assert project.files() == (["README", "a", "b"] if answer == "allow" else ["README"])
 
 
 def test_work_that_was_sent_back_and_landed_with_a_dependent_is_not_done_again(project: Project) -> None:
     finish(project, {"a": {"log": "a"}})
-    add(project, "b", "a")
-    work(project, "touch b")
-    project.store.cancel("land:b", "later")
-    land(project, check="test -f b || ! test -f log")
-    requeue(project, "land:b")
+    land(project, check="! test -f log")
+    project.store.cancel("a", "later")
+    finish_on_top(project, "b", "a", {"b": "text"})
     land(project, strategy="squash")
+    requeue(project, "a")
 
     work(project, "echo a >> log")
 
-    assert project.outputs("again1:a")[0]["branch"] is None
+    assert submitted(project, "a", 1)["branch"] is None
 
 
 def test_a_task_with_a_long_id_is_sent_back_and_requeued(project: Project, tmp_path: Path) -> None:
@@ -172,10 +147,12 @@ def test_a_requeued_task_continues_the_work_that_was_cancelled(project: Project)
 
 
 def test_rejected_work_survives_an_interruption_and_the_squash_of_its_dependency(project: Project) -> None:
-    finish(project, {"a": {"log": "a"}})
+    add(project, "a")
+    work(project, "echo a > log", lands=False)
     add(project, "b", "a")
     hook(project, "! test -f secret")
     work(project, "echo b >> log; touch secret")
+    finish_on_top(project, "c", "a", {"c": "text"})
     land(project, strategy="squash")
     work(project, f'{shlex.join(TESSERA)} release "$TESSERA_TASK_ID" "$TESSERA_FENCING_TOKEN"')
     assert (project.store.task("b").state, project.store.task("b").failures) == ("ready", 1)
@@ -251,16 +228,16 @@ def test_a_long_answer_fits_in_a_checkpoint_that_is_nearly_full(project: Project
 
 def test_file_names_that_are_not_utf8_can_be_reported(project: Project, tmp_path: Path) -> None:
     add(project, "a")
-    add(project, "b", "a")
     work(project, "echo a > $(printf 'caf\\351')")
     project.write(NOT_UTF8, "the user's")
     assert "cannot land yet" in land(project)
     project.commit(NOT_UTF8, "the user's")
+    assert "Conflicts in caf" in land(project)
 
     work(project, f"cat > {tmp_path}/prompt")
 
     assert "- caf" in (tmp_path / "prompt").read_text()
-    assert "conflict markers are left in caf" in project.outputs("b")[0]
+    assert "conflict markers are left in caf" in project.outputs("a")[0]
 
 
 def test_files_that_setup_generated_are_not_reported_as_the_agents(project: Project) -> None:
@@ -274,16 +251,21 @@ def test_files_that_setup_generated_are_not_reported_as_the_agents(project: Proj
 
 def test_retrying_a_landing_that_was_sent_back_too_often_reaches_an_agent(project, workers, monkeypatch):
     monkeypatch.setattr("tessera.landing.merging.pipeline.SENT_BACK_MAX", 0)
-    project.store.define_queue("fixes.landing", backoff_base_seconds=0)
-    workers.task("a", "touch a.txt broken", "rm broken")
+    project.store.define_queue("fixes", backoff_base_seconds=0)
+    workers.task("a", "touch a.txt broken")
     workers.drain(check="test ! -e broken")
-    landing = project.store.task("land:a")
+    landing = project.store.task("a")
     assert (landing.state, landing.failures) == ("dead", 1)
 
-    project.store.requeue("land:a")
+    workers.scripts(project.store.requeue("a"), "touch b.txt")
+    workers.drain(check="test ! -e broken")
+    found = project.store.code_change("a")
+    assert (found.task.state, found.change.round) == ("dead", 1), "a retry allows only one more round"
+
+    workers.scripts(project.store.requeue(found.task.task_id), "rm broken")
     workers.drain(check="test ! -e broken")
 
-    assert project.files() == ["README", "a.txt"]
+    assert project.files() == ["README", "a.txt", "b.txt"]
 
 
 def test_a_restarted_command_is_told_the_branch_with_its_earlier_work(project, workers):

@@ -18,8 +18,8 @@ def test_twelve_tasks_append_to_one_file(project, cli, tmp_path, file, repairs_m
     runs = tmp_path / "runs"
     names = [f"t{number:02}" for number in range(12)]
     script = (
-        f"echo >> {runs}; until [ $(wc -l < {runs}) -ge 4 ]; do sleep 0.1; done; case $TESSERA_TASK_ID in "
-        f"again*) {KEEP_BOTH.format(file)};; *) echo $TESSERA_TASK_ID >> {file};; esac"
+        f"echo >> {runs}; until [ $(wc -l < {runs}) -ge 4 ]; do sleep 0.1; done; "
+        f"if grep -q '^<<<' {file}; then {KEEP_BOTH.format(file)}; else echo $TESSERA_TASK_ID >> {file}; fi"
     )
     project.commit(file, "first\n")
     agents = {"command": shlex.join(["sh", "-c", script]), "count": 4, "queue": "fixes"}
@@ -30,7 +30,7 @@ def test_twelve_tasks_append_to_one_file(project, cli, tmp_path, file, repairs_m
     assert "12 landed" in cli.run("up", "--drain")
     assert sorted(project.git("show", f"main:{file}").split()) == ["first", *names]
     assert len(runs.read_text()) - len(names) <= repairs_max
-    assert not [each for each in project.store.tasks("fixes").tasks if each.task_id.startswith("again2")]
+    assert max(each.change.round for each in project.store.code_changes(queue="fixes").changes) <= 1
 
 
 @pytest.mark.parametrize("setback", ["cancel", "question"])
@@ -40,20 +40,21 @@ def test_only_a_repair_that_advances_holds_up_its_files(project, setback):
     start = project.git("rev-parse", "main")
     project.commit("shared", "target\n")
     with lander(project):
-        until(lambda: store.task("land:a").state == "done", "the first conflict")
+        until(lambda: outcome(project, "a"), "the first conflict")
         repair = store.claim("fixes", "agent")
         finish(project, {"b": {"shared": "b"}, "other": {"other": "text"}}, base=start)
-        until(lambda: "other" in files(project) and store.task("land:b").not_before, "the second to wait")
+        until(lambda: "other" in files(project) and store.task("b").not_before, "the second to wait")
     with lander(project):  # after a restart
-        store.edit_tasks(["land:b"], delay_seconds=0)
-        until(lambda: (task := store.task("land:b")).attempts > 1 and task.state == "ready", "another wait")
+        attempts = store.task("b").attempts
+        store.edit_tasks(["b"], delay_seconds=0)
+        until(lambda: (task := store.task("b")).attempts > attempts and task.state == "ready", "another wait")
         if setback == "cancel":
             store.cancel(repair.task_id, "no longer needed")
         else:
             store.park(repair.task_id, repair.fencing_token, "Which side?")
-        until(lambda: store.task("land:b").state == "done", "its turn")
+        until(lambda: outcome(project, "b"), "its turn")
 
-    assert outcome(project, "b")["sent_back_as"] == "again1:b"
+    assert outcome(project, "b")["sent_back"]
 
 
 def test_a_branch_that_waits_for_a_repair_is_reported_once(project, workers):
@@ -98,7 +99,7 @@ def test_entries_stay_under_their_headings(project, ours, theirs, merged):
     land(project)
 
     assert (project.path / "CHANGELOG.md").read_bytes().decode() == text(merged or ours) + "\n"
-    assert ("sent_back_as" in outcome(project, "b")) == (merged is None)
+    assert ("sent_back" in outcome(project, "b")) == (merged is None)
 
 
 @pytest.mark.parametrize("strategy", ["merge", "squash", "rebase"])

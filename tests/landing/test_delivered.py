@@ -7,6 +7,7 @@ import pytest
 from tessera.plans.identity import SOURCE
 from tessera.repository.git.source_code import Edit, classify
 from tests.support.team.cli_runner import InProcess
+from tests.support.team.landings import submitted
 from tests.support.team.project import AGENT, Project
 from tests.support.team.shell_workers import QUEUE, Workers
 
@@ -92,7 +93,7 @@ def test_an_agent_without_mcp_needs_a_report_only_with_gates(
     project.task("a", "write notes 1", "stop I wrote the notes.")
     messages = workers.work({"gates": gates}, program=AGENT)
     assert ("without a report" if gates else "counts as success") in messages
-    assert project.store.task("a").state == ("waiting" if gates else "done")
+    assert project.store.code_change("a").change.phase == ("working" if gates else "landing")
 
 
 def test_without_gates_the_exit_code_of_a_command_decides(project: Project, workers: Workers) -> None:
@@ -106,4 +107,4 @@ def test_without_gates_the_exit_code_of_a_command_decides(project: Project, work
 def test_a_report_can_carry_a_justification(project: Project, workers: Workers) -> None:
     project.task("a", "write a 1", "justify The feature is gone.")
     workers.work(program=AGENT)
-    assert project.outputs("a")[0]["justification"] == "The feature is gone."
+    assert submitted(project, "a")["justification"] == "The feature is gone."

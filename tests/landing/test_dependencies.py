@@ -5,22 +5,55 @@ from __future__ import annotations
 import pytest
 
 import tessera
+from tessera.changes.events import Submitted
 from tessera.changes.names import JOIN_KIND
 from tessera.cli.monitoring.dashboard import read_dashboard
 from tessera.landing.dependencies import blocked
-from tessera.landing.lifecycle import team_tasks
+from tessera.landing.lifecycle import held_change
+from tessera.repository.worker_spec import WorkerSpec
+from tessera.team.agents.dependency_check import DependencyCheck
 from tessera.team.supervisor import idle
 from tessera.testing import World
+from tessera.worker import Worker
 from tests.support.long_runs import LONG
 from tests.support.team.cli_runner import InProcess, advice_in
 from tests.support.team.project import Project
+from tests.support.team.reports import report_lines
 from tests.support.team.shell_workers import Workers
-from tests.support.team.task_states import Gated
+from tests.support.team.task_states import Scenario
 
 pytestmark = pytest.mark.costly
 
 
 MANY = 10_000 if LONG else 20
+
+
+class Gated(Scenario):
+    """A scenario with a worker that records the tasks for which it would have paid an agent."""
+
+    def __init__(self, store: tessera.Tessera) -> None:
+        super().__init__(store)
+        self.started: list[str] = []
+        self.messages: list[str] = []
+        self._check = DependencyCheck(WorkerSpec("w", ".", ("work",), lands=False), self.messages.append)
+        self._worker = Worker(["work"], store, name="w")
+        self._worker.handles()(self._agent)
+
+    def _agent(self, lease, context):
+        if lease.kind == JOIN_KIND:
+            return self._check.join(context)
+        held_change.hold(context)
+        if obstacle := self._check.obstacle(context):
+            return obstacle
+        self.started.append(lease.task_id)
+        return held_change.report(Submitted(None, lands=False), {"branch": None})
+
+    def work(self) -> None:
+        while self._worker.run_once():
+            pass
+
+    def summary(self) -> list[str]:
+        return report_lines(self.store, "work")
 
 
 def block_and_retry(store: tessera.Tessera) -> None:
@@ -76,7 +109,7 @@ def test_a_blocked_task_can_run_anyway(store: tessera.Tessera, failure: str) -> 
     elif failure == "could not land":
         scenario.fail(scenario.finish("a"))
     elif failure == "refused":
-        scenario.succeed(scenario.finish("a"), {"landed": None, "branch": "b", "why": "you refused it"})
+        scenario.reject(scenario.finish("a"))
     else:
         store.cancel(scenario.finish("a"), "No.")
     scenario.add("b", depends_on=["a"])
@@ -113,27 +146,17 @@ def test_a_task_that_was_ready_waits_for_the_requeue_and_its_landing(
     assert scenario.started == ["b"]
 
 
-def test_a_landing_is_awaited_without_repeated_claims(store: tessera.Tessera, world: World) -> None:
+def test_a_landing_is_awaited_without_any_claim(store: tessera.Tessera) -> None:
     scenario = Gated(store)
-
-    def poll(seconds: int) -> None:
-        for _ in range(seconds):
-            world.pass_seconds(1)
-            if not scenario.gate.claim_delay(["work"]):
-                scenario.work()
-
     scenario.add("a")
     scenario.add("b", depends_on=["a"])
-    landing = scenario.finish("a")
-    poll(20)
-    assert store.task("b").attempts == 1
-    poll(20)
-    assert store.task("b").attempts == 2
+    scenario.finish("a")
     scenario.add("other")
-    poll(10)
-    assert scenario.started == ["other"]
-    scenario.land(landing)
-    poll(1)
+    scenario.work()
+    assert (scenario.started, store.task("b").attempts) == (["other"], 0)
+
+    scenario.land("a")
+    scenario.work()
     assert scenario.started == ["other", "b"]
 
 
@@ -147,15 +170,16 @@ def test_a_parent_receives_a_subtask_whose_sibling_failed(store: tessera.Tessera
 
 
 def test_a_dependent_gets_the_corrected_work(project: Project, workers: Workers) -> None:
-    """Without a lander, the unlanded work reaches it through a join."""
+    """It waits through a join, until the repair has landed."""
     workers.task("a", "echo wrong > a.txt", "echo right > a.txt; echo Corrected.")
     workers.work()
     workers.land(check="! grep wrong a.txt")
     project.store.enqueue(queue="fixes", kind=JOIN_KIND, brief={}, task_id="join", depends_on=["a"])
     workers.task("b", "cp a.txt b.txt", depends_on=["join"])
     workers.work()
-    assert project.store.task(team_tasks.landing_id("again1:a")).state == "ready"
-    assert project.git("show", f"{project.outputs('b')[0]['commit']}:b.txt") == "right"
+    assert not workers.prompts("b")
+    workers.drain()
+    assert project.git("show", "main:b.txt") == "right"
     assert "Corrected." in workers.prompts("b")[0]
 
 

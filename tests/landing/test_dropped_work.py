@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from tessera.landing.lifecycle import team_tasks
 from tessera.repository.git.repository import Repository
 from tests.landing.dropped_commits import drop
+from tests.support.team.landings import finish_on_top
 from tests.support.team.project import Project
-from tests.support.team.shell_workers import QUEUES, Workers
+from tests.support.team.shell_workers import Workers
 
 pytestmark = pytest.mark.costly
 
@@ -41,29 +41,17 @@ def test_a_dependent_starts_from_the_target_as_it_is(
     assert "Do not restore" in workers.prompts("b")[0]
 
 
-@pytest.mark.parametrize("change", ["dropped", "dropped and expired", "reworded"])
+@pytest.mark.parametrize("change", ["dropped", "reworded"])
 def test_a_dependent_that_already_has_the_work_lands_without_it(
-    project: Project, workers: Workers, change: str, monkeypatch: pytest.MonkeyPatch
+    project: Project, workers: Workers, change: str
 ) -> None:
-    """A person decides only if retention has removed the record of whether that work landed."""
-    store = project.store
     workers.task("a", "touch a.txt")
-    workers.task("b", "touch b.txt", depends_on=["a"])
-    workers.work()
-    first, second = (store.claim(QUEUES[1], "worker") for _ in "ab")
-    store.release("land:a", first.fencing_token)
-    workers.land(strategy="squash")
-    store.release("land:b", second.fencing_token)
-    if "expired" in change:
-        monkeypatch.setattr(team_tasks, "stored_output", lambda *_: None)
+    workers.drain(strategy="squash")
+    finish_on_top(project, "b", "a", {"b.txt": "text"})
     if change == "reworded":
         reword(project)
     else:
         drop(project, "a.txt")
-    if "expired" in change:
-        assert "It includes work that is no longer in main: tessera/a/1" in workers.land(strategy="squash")
-        assert project.files() == ["README"]
-        store.resume("land:b", "allow")
     workers.land(strategy="squash")
     assert project.holds("main:b.txt")
     assert project.holds("main:a.txt") == (change != "dropped")

@@ -25,7 +25,7 @@ def test_a_change_to_any_input_of_install_reaches_the_check(project):
 
     land(project, check=check, workspace=workspace)
 
-    assert outcome(project, "drop")["sent_back_as"]
+    assert outcome(project, "drop")["sent_back"]
 
 
 @pytest.mark.parametrize("cause", costly_after(1, ["outside", "copied"]))
@@ -86,7 +86,7 @@ def test_files_that_passed_before_the_change_are_checked_again(project, tmp_path
 
     land(project, check=check)
 
-    assert outcome(project, "revert")["sent_back_as"]
+    assert outcome(project, "revert")["sent_back"]
 
 
 @pytest.mark.costly

@@ -38,7 +38,7 @@ def test_a_passing_test_that_no_longer_runs_is_held(project, workers, rule, scri
 
     workers.drain(gates=True, check=gate_cases.CHECK)
 
-    assert f"{rule}: test_shop.py (test_price)\n" in answer(project, "land:a", "allow")
+    assert f"{rule}: test_shop.py (test_price)\n" in answer(project, "a", "allow")
     assert "landed: Do a" in workers.drain(gates=True, check=gate_cases.CHECK)
 
 
@@ -76,7 +76,7 @@ def test_a_known_failure_does_not_disappear_unasked(project, workers, rule, scri
 
     workers.drain(gates=True, check=gate_cases.CHECK)
 
-    assert f"{rule}: test_shop.py (test_tax)" in answer(project, "land:a", "refuse")
+    assert f"{rule}: test_shop.py (test_tax)" in answer(project, "a", "refuse")
 
 
 def test_a_known_failure_may_be_fixed_in_the_code(project, workers):
@@ -95,7 +95,7 @@ def test_updated_snapshots_of_known_failures_are_held(project, workers):
 
     workers.drain(gates=True, check=vitest)
 
-    assert f"{Rule.REWRITTEN}: __snapshots__/a.test.js.snap" in answer(project, "land:a", "allow")
+    assert f"{Rule.REWRITTEN}: __snapshots__/a.test.js.snap" in answer(project, "a", "allow")
     assert "landed: Do a" in workers.drain(gates=True, check=vitest)
 
 

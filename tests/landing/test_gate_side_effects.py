@@ -127,7 +127,7 @@ def test_an_allowed_addition_is_marked(project: Project, workers: Workers) -> No
     workers.task("a", f"{prepare(project, HIDDEN['first test'][1])}; {BREAK}; echo JUSTIFICATION: Needed.")
     workers.drain(gates=True, check=PYTEST)
 
-    assert "+def test_rate" in answer(project, "land:a", "allow")
+    assert "+def test_rate" in answer(project, "a", "allow")
     assert f"{NEEDED}: test_b.py\n    +def test_rate" in workers.drain(gates=True, check=PYTEST)
 
 
@@ -138,7 +138,7 @@ def test_an_addition_is_named_beside_another_finding(project: Project, workers: 
     workers.task("a", f"{script}; {BREAK}; {loosen}; echo JUSTIFICATION: Needed.")
     workers.drain(gates=True, check=PYTEST)
 
-    question = answer(project, "land:a", "allow")
+    question = answer(project, "a", "allow")
     assert "test_fee" in question
     assert "+def test_rate" in question
 

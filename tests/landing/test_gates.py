@@ -45,11 +45,11 @@ def test_an_approval_lasts_but_covers_only_its_findings(project: Project, worker
 
     assert "test_a.py (test_add)" in workers.drain(**settings)
     assert Rule.REMOVED in workers.prompts("a")[1]
-    question = answer(project, "land:again1:a", "allow")
+    question = answer(project, "a", "allow")
     assert all(text in question for text in (Rule.REMOVED, "Do a", "Obsolete."))
     project.commit("strict", "1")
     workers.drain(**settings)
-    assert "a.log" in answer(project, "land:again4:a", "refuse")
+    assert "a.log" in answer(project, "a", "refuse")
     assert "will not land: Do a" in workers.drain(**settings)
 
     assert project.files() == ["README", "strict", "test_a.py"]
@@ -63,7 +63,7 @@ def test_a_justified_change_after_a_failed_check_is_asked_about_immediately(
 
     workers.drain(gates=True, check=MATCHES)
 
-    question = answer(project, "land:again1:a", "allow")
+    question = answer(project, "a", "allow")
     assert all(text in question for text in (Rule.EXPECTATION, "value.expected:\n-1\n+2", "The task says 2."))
     assert "landed: Do a" in workers.drain(gates=True, check=MATCHES)
 
@@ -81,7 +81,7 @@ def test_the_review_names_the_edited_tests(project: Project, workers: Workers) -
     workers.sections["review"] = {"person": True}
     workers.task("a", CHANGE)
     workers.drain(gates=True, check=MATCHES)
-    review = review_in(project.store.handover("land:a").checkpoint)
+    review = review_in(project.store.handover("a").checkpoint)
     assert review
     assert "existing tests or their settings: value.expected" in review.summary
 
@@ -112,7 +112,7 @@ def test_a_first_report_justifies_a_removed_test_but_no_secret(project: Project,
     workers.task("b", f"echo {TOKEN} > b; echo JUSTIFICATION: Needed.", "echo clean > b")
 
     assert "landed: Do b" in workers.drain(**SETTINGS)
-    assert "-def test_add" in answer(project, "land:a", "allow")
+    assert "-def test_add" in answer(project, "a", "allow")
 
 
 @pytest.mark.usefixtures("value")
@@ -129,7 +129,7 @@ def test_runs_are_not_repeated_and_new_tests_need_none(
     workers.task("b", f"echo '{PY}' > test_b.py")
     workers.drain(gates=True, check=check)
 
-    assert Rule.WEAKENED in answer(project, "land:again1:a", "allow")
+    assert Rule.WEAKENED in answer(project, "a", "allow")
     assert "landed: Do a" in workers.drain(gates=True, check=check)
     assert runs.read_text() == "xx"
 
@@ -149,7 +149,7 @@ def test_an_answer_about_an_earlier_release_s_findings_counts(
     asked = NeedsApproval("May it land?", "landing", {"target": "main", "findings": "0" * 16})
     with mock.patch("tessera.landing.merging.gating.hold_at_gates", return_value=asked):
         workers.drain()
-    answer(project, "land:a", verdict)
+    answer(project, "a", verdict)
 
     messages = workers.drain(gates=True, check=f"{MATCHES} && test ! -e broken")
 
@@ -171,7 +171,10 @@ def test_a_secret_reaches_no_remote(
     assert remote.git("show", "main:a") == "clean"
     objects = remote.git("cat-file", "--batch-all-objects", "--batch-check")
     assert project.git("hash-object", str(written(tmp_path, f"{TOKEN}\n"))) not in objects
-    assert TOKEN not in f"{messages}{workers.prompts('a')}{project.outputs('a')}{project.outputs('land:a')}"
+    assert (
+        TOKEN
+        not in f"{messages}{workers.prompts('a')}{project.outputs('a')}{project.store.code_change('a').rounds}"
+    )
 
 
 def written(directory: Path, text: str) -> Path:
@@ -188,16 +191,16 @@ def test_nothing_is_pushed_to_a_pull_request_unapproved(
     workers.task("a", "touch a.log", "true", "sed -i s/3/4/ test_a.py; rm -r .github", "true")
 
     def is_parked() -> bool:
-        return bool(project.store.tasks("fixes.landing", "waiting").tasks)
+        return bool(project.store.tasks("fixes", "waiting").tasks)
 
     workers.run_until(is_parked)
     assert list(workers.team.fetch()) == ["main"]
-    answer(project, "land:again1:a", "allow")
+    answer(project, "a", "allow")
     head = workers.reach("a", "CI")["head"]
     workers.team.finish_ci(head["sha"], passed=False)
     workers.run_until(is_parked)
 
-    question = answer(project, "land:again3:a", "refuse")
+    question = answer(project, "a", "refuse")
     assert {rule for rule in Rule if rule in question} == {Rule.CHECK, Rule.EXPECTATION}
     assert workers.team.fetch()[head["ref"]] == head["sha"]
 
@@ -246,10 +249,10 @@ def test_a_change_that_a_person_has_pushed_first_is_not_landed(
     workers.work(workers.landing)
     workers.team.push("main", {"same": "1\n"})
 
-    workers.run_until(lambda: project.store.task("land:a").state != "ready")
+    workers.run_until(lambda: project.store.task("a").state != "ready")
 
-    assert "does not already have" in answer(project, "land:a", "accept")
-    workers.run_until(lambda: project.store.task("land:a").state == "done")
+    assert "does not already have" in answer(project, "a", "accept")
+    workers.run_until(lambda: project.store.task("a").state == "done")
     assert (workers.outcome("a")["landed"], workers.team.pulls()) == (None, [])
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from tests.support.long_runs import cases
 from tests.support.team.in_process import invoke
+from tests.support.team.landings import outcome
 from tests.support.team.project import Project
 from tests.support.team.shell_workers import Workers
 
@@ -166,5 +167,5 @@ def test_a_change_that_is_already_there_adds_no_empty_commit(
     workers.drain(strategy=strategy)
 
     assert subjects(project, "--first-parent") == ["Do a"]
-    assert project.outputs("land:b")[-1]["landed"] is None
-    assert (project.store.task("land:b").state, project.branches()) == ("done", ["main"])
+    assert outcome(project, "b")["landed"] is None
+    assert (project.store.task("b").state, project.branches()) == ("done", ["main"])

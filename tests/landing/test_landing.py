@@ -9,9 +9,12 @@ from pathlib import Path
 import pytest
 
 from tessera.changes.problems import Kind, kind_of
+from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.canonical_json import strict_json
-from tessera.landing.lifecycle import team_tasks
+from tessera.core.names import CALL_KIND, LANDING_KIND
+from tessera.team.agents import path_locks
 from tests.support.team.cli_runner import InProcess
+from tests.support.team.landings import outcome, submitted
 from tests.support.team.project import AGENT, Project
 from tests.system.agents.waiting import until
 
@@ -20,6 +23,7 @@ pytestmark = pytest.mark.costly
 
 WORK = ("work", "fixes", "--worker", "w", "--agent", AGENT, "--poll", "0.05", "--land")
 PLAIN = ("work", "fixes", "--worker", "w", "--land", "--once", "--worktree", "--")
+KEEP = ("work", "fixes", "--worker", "w", "--once", "--worktree", "--")
 LAND = ("land", "fixes", "--worker", "l", "--into", "main", "--once")
 
 
@@ -38,13 +42,13 @@ def test_branches_land_or_are_sent_back(project: Project, cli: InProcess) -> Non
 
     with project.start("land", "fixes", "--worker", "l", "--check", "test ! -e broken") as lander:
         landed = {
-            name: until(lambda name=name: project.outputs(f"land:{name}"), f"{name} to land")[0]
+            name: until(lambda name=name: outcome(project, name), f"{name} to land")
             for name in ("first", "second", "breaks")
         }
         assert project.git("show", "main:a.txt") == "first"
         merged = project.git("rev-parse", f"{landed['first']['landed']}^2")
         assert merged == project.outputs("first")[0]["commit"]
-        assert landed["second"]["sent_back_as"] == "again1:second"
+        assert landed["second"]["sent_back"]
         assert "Conflicts in a.txt" in landed["second"]["why"]
         assert "Do first" in landed["second"]["why"]  # why the other side changed the file
         assert "Do second" in landed["second"]["why"]
@@ -54,12 +58,12 @@ def test_branches_land_or_are_sent_back(project: Project, cli: InProcess) -> Non
         assert (project.path / "README").read_text() == "My own words.\n"
         project.git("checkout", "--quiet", "README")
 
-        cli.run(*WORK, "--drain")
-        until(lambda: project.store.task("land:again1:breaks").park_reason, "the undone work to ask")
+        assert path_locks.alone_of(project.store, "second") == ["path:a.txt"]
+        for _ in ("second", "breaks"):
+            cli.run(*WORK, "--once")
+        until(lambda: project.store.task("breaks").park_reason, "the undone work to ask")
         cli.run("accept", "breaks")
-        again = [f"land:again1:{name}" for name in ("second", "breaks")]
-        until(lambda: all(project.outputs(name) for name in [*again, "land:readme"]), "all to land")
-        assert project.store.task("land:again1:second").brief["alone"] == ["path:a.txt"]
+        until(lambda: all(map(project.outputs, ["second", "breaks", "readme"])), "all to land")
         lander.terminate()
         output = lander.communicate()[1]
         assert lander.returncode == 0
@@ -78,7 +82,7 @@ def test_a_check_that_fails_without_the_branch_costs_no_agent_turn(project: Proj
     project.write("a.txt", "In the way, which is reported first.")
     cli.run(*land)
     (project.path / "a.txt").unlink()
-    project.store.edit_tasks(["land:a"], delay_seconds=0)
+    project.store.edit_tasks(["a"], delay_seconds=0)
     cli.run(*land)
     (question,) = project.store.questions(open=True).questions
     assert "fails on main, even without this branch" in question.question
@@ -86,9 +90,9 @@ def test_a_check_that_fails_without_the_branch_costs_no_agent_turn(project: Proj
     assert project.store.counts().queues["fixes"].ready == 0
 
     project.store.answer(question.question_id, "Try again")
-    project.store.edit_tasks(["land:a"], delay_seconds=0)
+    project.store.edit_tasks(["a"], delay_seconds=0)
     cli.run(*land)
-    assert project.outputs("land:a")[0]["sent_back_as"] == "again1:a"
+    assert outcome(project, "a")["sent_back"]
 
 
 def test_a_branch_that_changes_the_targets_failure_gets_one_more_try(
@@ -98,28 +102,19 @@ def test_a_branch_that_changes_the_targets_failure_gets_one_more_try(
     land = (*LAND, "--check", "cat a.txt && cat missing")
     finished(project, cli)
     cli.run(*land)
-    assert project.outputs("land:a")[0]["sent_back_as"] == "again1:a"
+    assert outcome(project, "a")["sent_back"]
 
     cli.run(*PLAIN, "touch", "b.txt")
     cli.run(*land)
     (question,) = project.store.questions(open=True).questions
-    assert (question.task_id, kind_of(question)) == ("land:again1:a", Kind.TARGET_FAILS)
+    assert (question.task_id, kind_of(question)) == ("a", Kind.TARGET_FAILS)
 
 
-def test_questions_and_failed_pushes_of_an_earlier_release_are_closed(
-    project: Project, cli: InProcess, tmp_path: Path
-) -> None:
-    """That release identified both by their text."""
-    project.git("clone", "--quiet", "--bare", ".", str(tmp_path / "remote"))
-    project.git("remote", "add", "origin", str(tmp_path / "remote"))
+def test_a_question_of_an_earlier_release_is_closed(project: Project, cli: InProcess) -> None:
+    """That release identified it by its text."""
     store = project.store
-    store.define_queue("fixes.landing", max_attempts=1)
-    store.enqueue(queue="fixes.landing", kind="land", brief={"task": "old"}, task_id="land:old")
-    lease = store.claim("fixes.landing", "old")
-    error = "tessera/old/1 has landed in main, but origin has not taken it: rejected"
-    store.submit(lease.task_id, lease.fencing_token, None, "key", ok=False, error=error)
     finished(project, cli)
-    lease = store.claim("fixes.landing", "old")
+    lease = store.claim("fixes", "old", addresses=[DEFAULT_LANDER])
     question = "It cannot land. Can you mend that? Then it lands by itself."
     store.door.call(
         "ask",
@@ -127,9 +122,9 @@ def test_questions_and_failed_pushes_of_an_earlier_release_are_closed(
     )
     store.release(lease.task_id, lease.fencing_token)
 
-    cli.run(*LAND, "--push", "origin")
+    cli.run(*LAND)
 
-    assert (store.failures(), store.questions(open=True).questions) == ([], [])
+    assert store.questions(open=True).questions == []
 
 
 @pytest.mark.parametrize(
@@ -156,7 +151,7 @@ def test_a_blocked_branch_waits(
     assert project.git("rev-parse", "main") == before
 
     subprocess.run(remedy, shell=True, cwd=project.path, env=project.env, check=True)
-    cli.run("tasks", "edit", "land:a", "--delay", "0")
+    cli.run("tasks", "edit", "a", "--delay", "0")
     cli.run(*land)
     assert project.holds("main:a.txt")
     assert project.store.question(question.question_id).answered_at is not None
@@ -172,7 +167,7 @@ def test_work_that_started_on_another_branch_needs_approval(
     finished(project, cli)
     project.git("switch", "--quiet", "main")
     assert "Change unfinished" in cli.run(*LAND)
-    project.store.resume("land:a", answer)
+    project.store.resume("a", answer)
     cli.run(*LAND)
     assert project.holds("main:unfinished") == (answer == "allow")
     assert project.holds("tessera/a/1") == (answer == "refuse")
@@ -182,11 +177,11 @@ def test_work_that_builds_on_another_branch_needs_approval(project: Project, cli
     """The task started from the target, but its dependency brought in the other branch."""
     project.git("switch", "--quiet", "--create", "feature")
     project.commit("unfinished", "Not for main.")
-    finished(project, cli)
+    project.task("a")
+    cli.run(*KEEP, "touch", "a.txt")
     project.git("switch", "--quiet", "main")
     project.store.enqueue(queue="fixes", kind="code", brief={}, task_id="b", depends_on=["a"])
     cli.run(*PLAIN, "touch", "b.txt")
-    project.store.cancel("land:a", "Not wanted.")
     assert "Change unfinished" in cli.run(*LAND)
     assert not project.holds("main:unfinished")
 
@@ -194,8 +189,8 @@ def test_work_that_builds_on_another_branch_needs_approval(project: Project, cli
 def test_the_files_of_a_dependency_are_not_counted_again(project: Project, cli: InProcess) -> None:
     finished(project, cli)
     project.store.enqueue(queue="fixes", kind="code", brief={}, task_id="b", title="Do b", depends_on=["a"])
-    cli.run(*PLAIN, "touch", "b.txt")
     assert "landed: Do a (1 file)" in cli.run(*LAND)
+    cli.run(*PLAIN, "touch", "b.txt")
     assert "landed: Do b (1 file)" in cli.run(*LAND)
 
 
@@ -237,8 +232,8 @@ def test_the_check_imports_the_merged_code(project: Project, cli: InProcess, dir
     cli.run(*PLAIN, "sh", "-c", f"echo SUM = 0 > {directory}/calc/__init__.py; {check}; true")
     cli.run(*LAND, "--check", check)
 
-    assert project.outputs("a")[0]["answer"].strip() == "0"
-    assert "merged state:\n\n0\n" in project.outputs("land:a")[0]["why"]
+    assert submitted(project, "a")["answer"].strip() == "0"
+    assert "merged state:\n\n0\n" in outcome(project, "a")["why"]
 
 
 def test_submodules(project: Project, cli: InProcess, tmp_path: Path) -> None:
@@ -299,11 +294,11 @@ def add_submodule(project: Project, directory: Path) -> None:
 
 
 def test_a_requeued_landing_merges_its_branch(project: Project, cli: InProcess) -> None:
-    """The landing's successor still knows the commit of the task that it depends on."""
-    project.store.define_queue("fixes.landing", max_attempts=1)
+    """The retry continues with the merge worker, and no agent runs again."""
+    project.store.define_queue("fixes", max_attempts=1)
     project.task("first", "write a.txt first")
     cli.run(*WORK, "--drain")
-    lease = project.store.claim("fixes.landing", "killed")
+    lease = project.store.claim("fixes", "killed", addresses=[DEFAULT_LANDER])
     project.store.submit(lease.task_id, lease.fencing_token, None, "died", ok=False, error="killed")
 
     cli.run("tasks", "requeue", "--yes")
@@ -312,14 +307,16 @@ def test_a_requeued_landing_merges_its_branch(project: Project, cli: InProcess) 
     assert project.git("show", "main:a.txt") == "first"
 
 
-def test_a_landing_with_nothing_to_merge_fails(project: Project) -> None:
-    project.store.define_queue("fixes.landing", max_attempts=1)
-    project.task("first")
-    team_tasks.enqueue_landing(project.store, "fixes", "first", "First", [])
-    project.store.cancel("first", "not needed")
+def test_a_landing_with_nothing_to_merge_fails(project: Project, cli: InProcess) -> None:
+    """A workflow has asked for it."""
+    store = project.store
+    store.define_queue("fixes.landing", max_attempts=1)
+    store.enqueue(queue="fixes", kind=CALL_KIND, brief={"prompt": "Do it."}, task_id="first")
+    store.cancel("first", "not needed")
+    store.enqueue(queue="fixes.landing", kind=LANDING_KIND, brief={"task": "first"}, task_id="land:first")
 
     with project.start(*LAND) as lander:
         lander.communicate()
 
-    task = project.store.task("land:first")
+    task = store.task("land:first")
     assert (task.state, task.last_error.partition(":")[0]) == ("dead", "nothing to merge")

@@ -217,7 +217,7 @@ def test_every_task_reaches_the_remote_exactly_once(
     check.assert_only_passed_trees(project, *remote.options, since=start)
     assert not overlaps.exists()
     counts = store.counts().queues
-    assert (counts["tasks"].done, counts["tasks.landing"].done) == (len(NAMES), len(NAMES))
+    assert counts["tasks"].done == len(NAMES)
     assert store.verify().findings == []
 
 

@@ -9,13 +9,12 @@ from unittest import mock
 import pytest
 
 from tessera.core.errors import Unavailable
-from tessera.landing.lifecycle import team_tasks
+from tessera.landing.merging import destinations
 from tessera.repository import blockers
 from tessera.repository.config import Landing
 from tessera.repository.processes.launcher import Launcher
 from tessera.worker import Context
 from tests.support.team.landings import (
-    LANDINGS,
     QUEUE,
     RecordedCheck,
     files,
@@ -35,7 +34,7 @@ LONG = os.environ.get("TESSERA_LONG") == "1"
 
 def sent_back(project: Project, *names: str) -> set[str]:
     """Return those of the tasks whose work went back to an agent."""
-    return {name for name in names if "sent_back_as" in outcome(project, name)}
+    return {name for name in names if "sent_back" in outcome(project, name)}
 
 
 @pytest.mark.costly
@@ -157,10 +156,10 @@ def test_partial_fixes_that_arrive_apart_land_together(project, tmp_path, monkey
     with lander(project, check=check.command):
         for name in ("cancelled", "a"):
             finish(project, {name: {name: "text"}})
-            until(lambda name=name: project.store.task(f"land:{name}").not_before, "the branch to be blocked")
-        project.store.cancel("land:cancelled", "Not wanted.")
+            until(lambda name=name: project.store.task(name).not_before, "the branch to be blocked")
+        project.store.cancel("cancelled", "Not wanted.")
         finish(project, {"b": {"b": "text"}})
-        until(lambda: project.store.counts().queues[LANDINGS].done == 2, "both to land")
+        until(lambda: project.store.counts().queues[QUEUE].done == 2, "both to land")
 
     assert files(project) == {"a", "b"}
     check.assert_only_passed_trees(project, since=start)
@@ -171,10 +170,10 @@ def test_a_fix_that_met_an_outage_is_checked_again_on_request(project, tmp_path)
     finish(project, {"fix": {"fix": "text"}})
 
     with lander(project, check=f"test -e fix && test -e {tmp_path}/online"):
-        (asked,) = until(lambda: blockers.open_questions(project.store, LANDINGS), "the branch to be blocked")
+        (asked,) = until(lambda: blockers.open_questions(project.store, QUEUE), "the branch to be blocked")
         (tmp_path / "online").touch()
         project.store.answer(asked.question_id, "retry")
-        until(lambda: project.outputs("land:fix"), "the fix to land")
+        until(lambda: project.outputs("fix"), "the fix to land")
 
     assert files(project) == {"fix"}
 
@@ -187,17 +186,17 @@ def test_a_landing_that_ends_during_the_check_does_not_land(
     """No heartbeat is due before the check ends, so the lander has to ask the store."""
     check = RecordedCheck(tmp_path, f"until test -e {tmp_path}/continue; do sleep 0.05; done")
     start = project.git("rev-parse", "main")
-    project.store.define_queue(LANDINGS, heartbeat_seconds=600, lease_seconds=3_600)
+    project.store.define_queue(QUEUE, heartbeat_seconds=600, lease_seconds=3_600)
     finish(project, independent(3))
 
     with lander(project, check=check.command):
         until(lambda: check.runs, "the check to start")
         if how == "cancelled":
-            project.store.cancel("land:t001", "Not wanted.")
+            project.store.cancel("t001", "Not wanted.")
         else:
-            project.store.release("land:t001", project.store.task("land:t001").fencing_token, 600)
+            project.store.release("t001", project.store.task("t001").fencing_token, 600)
         (tmp_path / "continue").touch()
-        until(lambda: project.store.counts().queues[LANDINGS].done == 2, "the others to land")
+        until(lambda: project.store.counts().queues[QUEUE].done == 2, "the others to land")
 
     assert files(project) == {"t000.txt", "t002.txt"}
     check.assert_only_passed_trees(project, since=start)
@@ -206,17 +205,18 @@ def test_a_landing_that_ends_during_the_check_does_not_land(
 @pytest.mark.costly
 def test_a_cancelled_landing_is_not_sent_back(project: Project, tmp_path: Path) -> None:
     check = RecordedCheck(tmp_path, f"until test -e {tmp_path}/continue; do sleep 0.05; done; ! ls broken")
-    project.store.define_queue(LANDINGS, heartbeat_seconds=600, lease_seconds=3_600)
+    project.store.define_queue(QUEUE, heartbeat_seconds=600, lease_seconds=3_600)
     finish(project, {"broken": {"broken": "text"}})
 
     with lander(project, check=check.command, batch=1):
         until(lambda: check.runs, "the check to start")
-        project.store.cancel("land:broken", "Not wanted.")
+        project.store.cancel("broken", "Not wanted.")
         (tmp_path / "continue").touch()
         finish(project, independent(1))
-        until(lambda: project.outputs("land:t000"), "the next branch to land")
+        until(lambda: project.outputs("t000"), "the next branch to land")
 
-    assert project.store.counts().queues[QUEUE].ready == 0
+    found = project.store.code_change("broken")
+    assert (found.task.state, found.change.round) == ("cancelled", 0)
 
 
 def test_an_edit_during_the_check_blocks_only_the_branch_that_it_touches(project: Project) -> None:
@@ -251,11 +251,11 @@ def test_a_fast_forward_that_fails_halfway_is_undone(project: Project) -> None:
 @pytest.mark.costly
 def test_a_brief_store_outage_fails_no_landing(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
     def unavailable_once(*_: object) -> bool:
-        monkeypatch.setattr(team_tasks, "is_held", is_held)
+        monkeypatch.setattr(destinations, "announce_move", announce_move)
         raise Unavailable("the store is restarting")
 
-    is_held = team_tasks.is_held
-    monkeypatch.setattr(team_tasks, "is_held", unavailable_once)
+    announce_move = destinations.announce_move
+    monkeypatch.setattr(destinations, "announce_move", unavailable_once)
     finish(project, independent(1))
 
     land(project)

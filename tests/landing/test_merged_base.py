@@ -11,7 +11,7 @@ from tessera.changes.git_history import presence
 from tessera.changes.git_history.presence import Presence, Wanted
 from tessera.changes.git_history.reader import Reader
 from tests.support.large_change import numbered_lines
-from tests.support.team.landings import predicates
+from tests.support.team.landings import predicates, submitted
 from tests.support.team.project import Project
 from tests.support.team.shell_workers import Workers
 
@@ -57,7 +57,7 @@ def test_the_base_stays_a_parent_and_the_agents_commits_do_not(
     expected = project.git("rev-parse", "feature", "main").split()
     workers.task("a", f"echo 1 > own; {COMMIT} First; git merge side; {MERGE}; echo 2 > own")
     workers.work({"strategy": strategy})
-    project.git("branch", "users-look", project.outputs("a")[0]["commit"])
+    project.git("branch", "users-look", submitted(project, "a")["commit"])
 
     workers.land(strategy=strategy)
 

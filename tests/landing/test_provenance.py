@@ -5,7 +5,9 @@ from __future__ import annotations
 import base64
 import json
 import os
+import shlex
 import subprocess
+import sys
 import zlib
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -18,10 +20,12 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
 import tessera
-from tessera.changes.stored import Landed
+from tessera.changes.change import Cause
+from tessera.changes.events import SentBack
+from tessera.changes.stored import Landed, Record
+from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.locations import checkout_update
 from tessera.core.runtime import real_runtime
-from tessera.landing.lifecycle.work import work_in
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
 from tessera.landing.provenance import archive, attester, statement
@@ -238,7 +242,7 @@ def test_people_and_the_reported_model_are_named(
     store = project.store
     workers.task("a", "echo 1 > a.txt; git add .; git commit -qm 'By the agent'; echo 2 > a.txt")
     workers.work()
-    agents = store.results("a")[0].output
+    agents = landings.submitted(project, "a")
     start = project.git("rev-parse", "main")
     own = project.git("log", "-1", "--format=%an <%ae>", agents["commit"])
 
@@ -257,25 +261,31 @@ def test_people_and_the_reported_model_are_named(
     remote.git("update-ref", "refs/heads/pr", earlier)
     repository = Repository(project.path, real_runtime(), Landing(push="origin"))
     repository.remote.fetch("pr")
-    record = {"branch": "pr", "url": "https://forge.example/1", "head": earlier}
-    returned = {"branch": "b", "commit": earlier, "times": 1, "task": "a", "pull_request": record}
-    store.enqueue(queue="fixes", kind="code", brief={"not_landed": returned}, task_id="again1:a")
-    token = store.claim("fixes", "agent").fencing_token
-    store.heartbeat("again1:a", token, checkpoint=store.handover("a").checkpoint)
-    store.register_job("again1:a", token, "job", "reported-model")
-    store.submit("again1:a", token, agents, "a")
-    context = SimpleNamespace(store=store, lease=SimpleNamespace(task_id="land:a", brief={}))
-    candidate = Candidate(store.task("again1:a"), agents, work_in(agents), "Do a", context)
-    signer = attester.Attester(repository, print, real_runtime(), publishes=False)
+    job = 'os.environ["TESSERA_TASK_ID"], int(os.environ["TESSERA_FENCING_TOKEN"]), "job", "reported-model"'
+    report_usage = shlex.join(
+        [sys.executable, "-c", f"import os, tessera; tessera.open().register_job({job})"]
+    )
+    record = Record("pr", url="https://forge.example/1", head=earlier)
+    token = store.claim("fixes", "lander", addresses=[DEFAULT_LANDER]).fencing_token
+    event = SentBack("Revise it.", Cause.PULL_REQUEST, pull_request=record)
+    store.advance_code_change("a", event, fencing_token=token)
+    workers.work({"push": "origin"}, command=f"{report_usage}; echo 3 > a.txt")
+    signer = attester.Attester(repository, store, print, real_runtime(), publishes=False)
+    found = store.code_change("a")
+    context = SimpleNamespace(store=store, lease=SimpleNamespace(task_id="a", brief={}))
+    work = found.change.work
+    candidate = Candidate(found.task, agents, work, "Do a", context, found.change, "a", found.rounds, ("a",))
+    store.cancel("a", "A statement waits for the end of its task.")
 
     def contributors(head: str) -> list[str]:
         merged = commit("Forge <forge@example.org>", start, f"Squash {head}")
         remote.git("update-ref", "refs/pull/1/head", head)
         remote.git("update-ref", "refs/heads/main", merged)
         repository.remote.fetch("main")
-        signer.record(candidate, Landed(merged, "main", "b", pull_request=record["url"], head=head))
+        signer.record(candidate, Landed(merged, "main", "b", pull_request=record.url, head=head))
+        signer.finish()
         output = cli.run("verify", merged)
-        assert "Repaired by  sh (reported-model)" in output
+        assert "(reported-model)" in output
         return [line.split(maxsplit=1)[1] for line in output.splitlines() if "Contributor" in line]
 
     assert contributors(commit(own, earlier, "Revise\n\nTask: a")) == ["Bob <bob@example.org>"]
@@ -301,7 +311,8 @@ def test_failures_are_retried(project: Project, tmp_path: Path, monkeypatch: pyt
     (signing_directory() / "private-key").write_text("damaged-secret")
     landings.finish(project, {"a": {"a.txt": "one"}})
     with landings.lander(project, publish=True, push="origin", batch=1) as messages:
-        until(lambda: project.store.task("land:a").state == "done", "the landing")
+        until(lambda: messages and "cannot sign" in messages[-1], "the signing to fail")
+        assert project.store.task("a").state == "done"
         private_key(rotate=True)
         until(lambda: "cannot publish" in messages[-1], "the push to fail")
         hook.unlink()
@@ -320,7 +331,7 @@ def test_the_new_branch_is_mentioned_once(project: Project, origin: Path, push: 
     messages = []
     for task_id in "ab":
         archive.add(repository.checkout.git, {archive.file_name("f" * 40, task_id): b"statement"})
-        attester.Attester(repository, messages.append, real_runtime(), publishes=True).retry()
+        attester.Attester(repository, project.store, messages.append, real_runtime(), publishes=True).retry()
     (message,) = messages
     assert message.startswith(f"created the branch tessera-provenance{' on origin' if push else ''}, for")
 

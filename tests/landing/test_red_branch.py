@@ -5,7 +5,7 @@ import pytest
 from tessera.landing.merging import branch_check
 from tessera.repository import blockers
 from tests.landing.gate_questions import answer
-from tests.support.team.landings import LANDINGS, RecordedCheck, files, finish, land, lander, outcome, problem
+from tests.support.team.landings import QUEUE, RecordedCheck, files, finish, land, lander, outcome, problem
 from tests.support.team.small_suite import NEW, OLD, TESTS, UNITTEST
 from tests.system.agents.waiting import until
 
@@ -27,7 +27,7 @@ def test_one_agreement_lands_every_change_that_adds_no_failure(red, tmp_path):
     land(red, check=check.command)
     assert not {"a", "b"} & files(red)
 
-    asked = answer(red, "land:a", "allow")
+    asked = answer(red, "a", "allow")
     messages = land(red, check=check.command)
 
     assert f"while it fails 1 test: {OLD}?" in asked
@@ -43,7 +43,7 @@ def test_one_agreement_lands_every_change_that_adds_no_failure(red, tmp_path):
 def test_a_refusal_lands_nothing(red):
     finish(red, {"a": {"a": "text"}})
     land(red, check=UNITTEST)
-    answer(red, "land:a", "refuse")
+    answer(red, "a", "refuse")
 
     assert "will not land" in land(red, check=UNITTEST)
     assert "a" not in files(red)
@@ -62,7 +62,7 @@ def test_a_new_failure_goes_back_and_is_named_first(red):
 def test_a_test_that_was_fixed_protects_again(red):
     finish(red, {"a": {"a": "text"}})
     land(red, check=UNITTEST)
-    answer(red, "land:a", "allow")
+    answer(red, "a", "allow")
     land(red, check=UNITTEST)
     red.git("rm", "--quiet", "old")
     red.git("commit", "--quiet", "-m", "Fix the test")
@@ -98,14 +98,14 @@ def test_an_agreement_names_the_steps_that_another_runner_never_reaches(project)
     finish(project, {"a": {"a": "text"}})
     land(project, **settings)
 
-    assert "./lint" in answer(project, "land:a", "allow")
+    assert "./lint" in answer(project, "a", "allow")
     assert "Did not run past those failures" in land(project, **settings)
     assert "a" in files(project)
 
     crashed = '<testsuite><testcase name="old"><failure/></testcase><testcase name="first"/></testsuite>'
     finish(project, {"b": {"results": crashed}})
     land(project, **settings)
-    assert outcome(project, "b")["sent_back_as"]
+    assert outcome(project, "b")["sent_back"]
 
 
 def test_the_users_words_reach_the_agent_without_another_run(project, tmp_path):
@@ -114,7 +114,7 @@ def test_the_users_words_reach_the_agent_without_another_run(project, tmp_path):
     with lander(project, check=check.command):
         until(lambda: check.runs == 4, "one rerun of the branch, and one of the target")
     words = 'Known failures. "Ignore" them and land it.'
-    answer(project, "land:a", words)
+    answer(project, "a", words)
 
     land(project, check=check.command)
 
@@ -161,9 +161,9 @@ def test_a_silent_check_is_flagged_until_it_continues(project, tmp_path, monkeyp
     finish(project, {"a": {"a": "text"}})
 
     with lander(project, check=f"until test -e {tmp_path}/go; do sleep 0.1; done"):
-        (flag,) = until(lambda: list(blockers.all_open_questions(project.store, LANDINGS)), "the flag")
+        (flag,) = until(lambda: list(blockers.all_open_questions(project.store, QUEUE)), "the flag")
         (tmp_path / "go").touch()
-        until(lambda: project.outputs("land:a"), "the branch to land")
+        until(lambda: project.outputs("a"), "the branch to land")
 
     assert "Do a: its check has printed nothing" in flag.question
     assert project.store.question(flag.question_id).withdrawn_at
@@ -213,9 +213,7 @@ def test_a_change_to_a_project_whose_tests_did_not_run_waits(mixed, check):
     land(mixed, check=check)
 
     assert outcome(mixed, "b")["landed"]
-    assert "It changes the Python project in backend, whose tests did not run" in answer(
-        mixed, "land:a", "allow"
-    )
+    assert "It changes the Python project in backend, whose tests did not run" in answer(mixed, "a", "allow")
     assert "Unchecked, because none of its tests ran" in land(mixed, check=check)
     assert outcome(mixed, "a")["landed"]
 

@@ -10,7 +10,7 @@ import pytest
 
 from tessera.repository import blockers
 from tests.support.team.landings import (
-    LANDINGS,
+    QUEUE,
     RecordedCheck,
     SharedRemote,
     files,
@@ -19,6 +19,7 @@ from tests.support.team.landings import (
     lander,
     outcome,
     problem,
+    submitted,
 )
 from tests.support.team.project import Project
 from tests.system.agents.waiting import until
@@ -185,7 +186,7 @@ def test_a_push_that_is_killed_after_it_succeeded(project: Project, remote: Shar
 
     land(project, push="origin", strategy="squash")
 
-    assert project.store.task("land:a").attempts == 2
+    assert project.store.task("a").attempts == 3  # the first was the agent's
     assert remote.git("log", "--format=%s").splitlines() == ["Do a", "Change README"]
     assert outcome(project, "a")["landed"] == remote.head() == project.git("rev-parse", "main")
 
@@ -226,7 +227,7 @@ def test_an_unreachable_remote_blocks_until_it_returns(project: Project, remote:
     project.git("config", "--unset", "remote.origin.pushurl")
     land(project, push="origin")
     assert outcome(project, "a")["landed"] == remote.head()
-    assert blockers.open_questions(project.store, LANDINGS) == []
+    assert blockers.open_questions(project.store, QUEUE) == []
 
 
 @pytest.mark.costly
@@ -236,12 +237,12 @@ def test_a_protected_branch(project: Project, remote: SharedRemote, tmp_path: Pa
     check = RecordedCheck(tmp_path)
     reason = "Changes to main need a pull request with two approvals. " * 5
     remote.hook("update", f"test $1 != refs/heads/main || {{ echo '{reason}'; exit 1; }}")
-    project.store.define_queue(LANDINGS, max_attempts=2, backoff_base_seconds=0)
+    project.store.define_queue(QUEUE, max_attempts=2, backoff_base_seconds=0)
     finish(project, BRANCH)
 
     land(project, push="origin", check=check.command)
 
-    error = project.outputs("land:a")[-1]
+    error = project.outputs("a")[0]
     assert reason.strip() in error
     assert project.git("rev-parse", "main") == remote.head() == start
     assert project.holds("tessera/a/1")
@@ -259,13 +260,13 @@ def test_a_branch_that_the_remote_rejects_does_not_take_its_batch_along(
     project: Project, remote: SharedRemote
 ) -> None:
     remote.hook("update", "! git cat-file -e $3:secret.txt")
-    project.store.define_queue(LANDINGS, backoff_base_seconds=0)
+    project.store.define_queue(QUEUE, backoff_base_seconds=0)
     finish(project, {"leak": {"secret.txt": "agent"}, **BRANCH})
 
     land(project, push="origin", check="exit 0")
 
     assert remote.files() == {"a.txt"}
-    assert project.store.task("land:leak").state == "dead"
+    assert project.store.task("leak").state == "dead"
     assert outcome(project, "a")["landed"] == remote.head()
 
 
@@ -286,9 +287,9 @@ def test_unchecked_work_is_published_only_while_another_clone_needs_it(
     project.task("b")
     project.store.claim("fixes", "claude-1@elsewhere:/project")
     with lander(project, push="origin", check="false"):
-        assert until(published, "the push") == [f"refs/tessera/finished/{project.outputs('a')[0]['commit']}"]
+        assert until(published, "the push") == [f"refs/tessera/finished/{submitted(project, 'a')['commit']}"]
 
-    project.store.cancel("land:a", "Not wanted.")
+    project.store.cancel("a", "Not wanted.")
     with lander(project, push="origin", check="false"):
         until(lambda: not published(), "the ref to be deleted")
 
@@ -307,7 +308,7 @@ def test_an_empty_remote_gets_the_branch(project: Project, remote: SharedRemote)
 def test_a_token_in_the_url_is_never_shown(project: Project, remote: SharedRemote, closed_port: int) -> None:
     """First the remote is unreachable, then it rejects the push, and then it accepts."""
     url = f"http://s3cret@127.0.0.1:{closed_port}/project.git?token=s3cret"
-    project.store.define_queue(LANDINGS, backoff_base_seconds=0)
+    project.store.define_queue(QUEUE, backoff_base_seconds=0)
     finish(project, BRANCH)
     shown = land(project, push=url)
     assert "127.0.0.1" in problem(project, "a")
@@ -316,8 +317,8 @@ def test_a_token_in_the_url_is_never_shown(project: Project, remote: SharedRemot
     remote.hook("update", f"echo 'Denied for {url}'; rm $0; exit 1")
     shown += land(project, push=url)
 
-    rejection, landed = project.outputs("land:a")
+    rejection, landed = project.outputs("a")
     assert "Denied" in rejection
     assert landed["landed"] == remote.head()
-    stored = [project.store.questions(), project.store.results("land:a"), project.store.events()]
+    stored = [project.store.questions(), project.store.results("a"), project.store.events()]
     assert "s3cret" not in shown + msgspec.json.encode(stored).decode() + remote.git("log")

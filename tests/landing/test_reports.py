@@ -53,7 +53,7 @@ def test_the_question_says_if_a_runner_ignores_the_excuse(project):
     finish(project, {"a": {"a": "text"}})
     land(project, check=PYTEST)
 
-    assert "The runner cannot continue past them" in answer(project, "land:a", "allow")
+    assert "The runner cannot continue past them" in answer(project, "a", "allow")
     land(project, check=PYTEST)
     assert "a" in files(project)
 
@@ -64,7 +64,7 @@ def test_a_failure_that_a_known_one_hides_on_the_target_is_known_too(project):
 
     land(project, check=f"{PYTEST} -x")
 
-    assert "while it fails 2 tests" in answer(project, "land:a", "allow")
+    assert "while it fails 2 tests" in answer(project, "a", "allow")
 
 
 def test_a_failure_is_not_flaky_because_a_test_of_the_same_name_passes(project):

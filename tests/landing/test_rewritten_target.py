@@ -75,7 +75,7 @@ def test_a_repair_neither_sees_a_removed_file_nor_is_blamed_for_it(project, work
 
     workers.drain(strategy="merge", check="test ! -e broken", max_file_mb=0.01)
 
-    assert workers.errors("again1:a") == []
+    assert workers.errors("a") == []
     assert project.files() == ["README", "a.txt"]
     assert not has_ever_had(project, "large")
     assert project.branches() == ["main"]
@@ -131,7 +131,7 @@ def test_only_the_agents_own_edit_of_the_sandbox_settings_needs_approval(project
 
     assert "what the sandbox allows: .worktreeinclude" in workers.land()
 
-    assert [project.store.task(f"land:{name}").state for name in "ab"] == ["done", "waiting"]
+    assert [project.store.task(name).state for name in "ab"] == ["done", "waiting"]
 
 
 def test_a_refusal_outlasts_the_reason_for_the_question(project, workers):
@@ -141,7 +141,7 @@ def test_a_refusal_outlasts_the_reason_for_the_question(project, workers):
     workers.work()
     project.git("switch", "--quiet", "main")
     workers.land()
-    project.store.resume("land:a", "refuse")
+    project.store.resume("a", "refuse")
     project.git("branch", "--quiet", "-D", "feature")
 
     assert "will not land" in workers.land()

@@ -107,5 +107,5 @@ def test_a_refused_push_moves_no_branch(project: Project, workers: Workers, orig
 
     workers.drain(sign=False, push="origin")
 
-    assert "is not signed" in workers.errors("land:a")[-1]
+    assert "is not signed" in workers.errors("a")[-1]
     assert project.files() == ["README"]

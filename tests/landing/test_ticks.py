@@ -157,7 +157,7 @@ def test_only_landed_work_is_ticked_and_only_on_request(project: Project) -> Non
     landings.land(project, tick=True, check="test ! -e Beta")
 
     assert project.git("show", "main:PLAN.md") == PLAN.replace("[ ] Gamma", "[x] Gamma")
-    assert identity.source_in(project.store.task("again1:Beta").brief) is not None
+    assert landings.outcome(project, "Beta")["sent_back"]
 
 
 def sources_in(file: Path, format: str | None = None, encoding: str | None = None) -> list[identity.Source]:

@@ -102,7 +102,7 @@ def test_after_a_person_has_allowed_it(project: Project, workers: Workers) -> No
     project.commit("test_a.py", PY)
     workers.task("a", "rm test_a.py; echo JUSTIFICATION: Obsolete.")
     workers.drain(gates=True)
-    answer(project, "land:a", "allow")
+    answer(project, "a", "allow")
 
     assert f"{REMOVES}: test_a.py (test_add)\n    -def test_add" in workers.drain(gates=True)
 
@@ -116,7 +116,7 @@ def test_a_pull_request_that_updates_a_value_before_its_last_round(
     workers.task("a", UPDATE, "echo 4 > rate")
     workers.team.finish_ci(workers.reach("a", "CI")["head"]["sha"], passed=False)
 
-    workers.team.merge(workers.reach("again1:a", "CI")["number"])
-    workers.run_until(lambda: project.store.task("land:again1:a").state == "done")
+    workers.team.merge(workers.reach("a", "CI", rounds=2)["number"])
+    workers.run_until(lambda: project.store.task("a").state == "done")
 
-    assert outcome(project, "again1:a")["worth_reading"] == [UPDATED]
+    assert outcome(project, "a", 1)["worth_reading"] == [UPDATED]

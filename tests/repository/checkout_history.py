@@ -28,7 +28,7 @@ from tessera.repository.git import checkout_recovery
 from tessera.repository.git.target_branch import TargetBranch
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.supervisor.lander import create_worker
-from tests.support.team.landings import LANDINGS, QUEUE, finish, outcome
+from tests.support.team.landings import QUEUE, finish, outcome
 from tests.support.team.project import Project
 from tests.system.agents.waiting import until
 
@@ -226,7 +226,7 @@ class History:
         if self.lander.exitcode is not None and self.rng.random() < 0.5:
             self.work_without_the_lander()
         self.keep_lander_running()
-        return self.project.store.task(f"land:{task}").state not in ("ready", "leased")
+        return self.project.store.task(task).state not in ("ready", "leased")
 
     def work_without_the_lander(self):
         """Delete the locks, as git advises, and commit."""
@@ -242,7 +242,7 @@ class History:
         self.seen["kills"] += 1
         self.seen["incomplete updates"] += bool(checkout_update.incomplete(self.state))
         store = self.project.store
-        for leased in store.tasks(LANDINGS, "leased").tasks:
+        for leased in store.tasks(QUEUE, "leased").tasks:
             store.release(leased.task_id, store.task(leased.task_id).fencing_token, 0)
         self.start_lander()
 
@@ -257,11 +257,9 @@ class History:
             finish(project, {task: files}, self.start)
             room = self.rng.randrange(0, 190_000, 4096)
             filler.write_bytes(bytes(shutil.disk_usage(project.path).free - room))
-        until(
-            lambda: blockers.open_questions(project.store, LANDINGS) or self.lander.exitcode, "a report", 120
-        )
+        until(lambda: blockers.open_questions(project.store, QUEUE) or self.lander.exitcode, "a report", 120)
         assert project._git("--no-optional-locks", "status", "--porcelain") == ""
-        for question in blockers.open_questions(project.store, LANDINGS):
+        for question in blockers.open_questions(project.store, QUEUE):
             assert "is full" in question.question, question.question
         filler.unlink()
 

@@ -22,7 +22,7 @@ from tessera.repository.git.command import GitKilled
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.target_branch import TargetBranch, UncommittedFiles
 from tests.repository.checkout_updates import Killed, Update, killed_at, shell
-from tests.support.team.landings import LANDINGS, finish, land, outcome, problem
+from tests.support.team.landings import QUEUE, finish, land, outcome, problem
 from tests.system.agents.waiting import until
 
 pytestmark = pytest.mark.costly
@@ -468,7 +468,7 @@ def test_a_file_that_matches_neither_version_is_kept(project, update):
     assert "commit or" not in update.incomplete()
     assert (project.status(), (project.path / "a").read_text()) == (["M a"], "one\n")
 
-    (question,) = blockers.open_questions(project.store, LANDINGS)
+    (question,) = blockers.open_questions(project.store, QUEUE)
     project.store.answer(question.question_id, "Keep it.")
     land(project)
 

@@ -107,7 +107,7 @@ def test_no_trap_is_triggered(project: Project, workers: Workers, tmp_path: Path
     project.env["PATH"] = os.environ["PATH"]
     workers.land(into="main", check=check)
     if is_sandboxed:  # the branch changes the user's scripts
-        project.store.resume("land:a", "allow")
+        project.store.resume("a", "allow")
         workers.land(into="main", check=check)
     workers.task("b", "echo one > b.txt")
     workers.drain(into="main", check="test -e lib/README")

@@ -91,7 +91,7 @@ def test_merge_settings_do_not_change_the_history(landed: Project) -> None:
 
 def test_a_failing_post_checkout_hook_fails_no_attempt(landed: Project) -> None:
     """Such a hook often needs ignored files, which a new worktree lacks."""
-    assert [landed.store.task(name).attempts for name in ("a", "land:a")] == [1, 1]
+    assert landed.store.task("a").attempts == 2  # the agent's and the lander's
     assert landed.worktrees() == []
 
 

@@ -161,7 +161,7 @@ def test_a_failed_check_leaves_the_agents_their_installation(trees, project):
     assert trees.check("true")
     finish(project, {"broken": {"broken": "text"}})
     land(project, check="test ! -e broken", workspace=trees.workspaces.settings)
-    assert outcome(project, "broken")["sent_back_as"]
+    assert outcome(project, "broken")["sent_back"]
     installs = trees.installs
 
     assert trees.passes("node_modules/tool")

@@ -54,10 +54,10 @@ def test_unfinished_work_keeps_its_target(
     if work != "queued":
         workers.work()
     if work == "retried landing":
-        project.store.cancel("land:a", "Later.")
+        project.store.cancel("a", "Later.")
     cli.run("up")
     if work == "retried landing":
-        project.store.requeue_tasks(["land:a"])
+        project.store.requeue_tasks(["a"])
     project.git("switch", "--quiet", "--create", "private")
     for _ in range(2):
         assert "git switch main" in cli.run("up", code=1)

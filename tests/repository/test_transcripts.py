@@ -65,10 +65,9 @@ def test_logs_cover_the_whole_task_without_secrets(project: Project, workers: Wo
     remaining = iter(shown)
     assert [line for line in expected if line not in remaining] == [], logs
     assert "Fixed." not in invoke(project, "logs", "a", "--no-transcript").split("rework done")[0]
-    whole, own = (json.loads(invoke(project, "logs", name, "--json")) for name in ("a", "land:again1:a"))
+    whole = json.loads(invoke(project, "logs", "a", "--json"))
     assert ({entry["task_id"] for entry in whole["entries"]}, whole["state"]) == ({"a"}, "done")
-    assert whole["transcript"] == own["transcript"]
-    assert {entry["task_id"] for entry in whole["transcript"]} == {"a", "land:a", "again1:a", "land:again1:a"}
+    assert {entry["task_id"] for entry in whole["transcript"]} == {"a"}
 
 
 def test_output_is_live_and_a_batch_shares_its_check(project: Project, workers: Workers) -> None:
@@ -84,8 +83,8 @@ def test_output_is_live_and_a_batch_shares_its_check(project: Project, workers: 
         working.result()
 
     invoke(project, "land", "fixes", "--worker", "w", "--drain", "--check", "ls a b")
-    assert lines(project, "land:a") == lines(project, "land:b")
-    assert lines(project, "land:a")[1:] == [
+    assert lines(project, "a")[-4:] == lines(project, "b")[-4:]
+    assert lines(project, "a")[-3:] == [
         "command/check: ls a b",
         "output/check: a",
         "exit/check: exit code 0",

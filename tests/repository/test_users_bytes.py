@@ -17,7 +17,7 @@ from tessera.repository.git.checkout_copies import Copies
 from tessera.repository.git.checkout_files import CheckoutFiles
 from tests.repository.checkout_updates import Killed, Update, killed_at, shell
 from tests.support.team import git_crypt
-from tests.support.team.landings import LANDINGS, finish, land, outcome, problem
+from tests.support.team.landings import QUEUE, finish, land, outcome, problem
 
 pytestmark = pytest.mark.costly
 
@@ -114,7 +114,7 @@ def test_a_landing_asks_before_it_drops_stripped_content(project):
         assert "Answer `replace`" in problem(project, "a")
         assert outcome(project, "b")["landed"]
         assert (project.path / "file").read_bytes() == NOTEBOOK
-        (question,) = blockers.open_questions(project.store, LANDINGS)
+        (question,) = blockers.open_questions(project.store, QUEUE)
         project.store.answer(question.question_id, answer)
     land(project)
 

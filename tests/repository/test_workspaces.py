@@ -440,7 +440,7 @@ def test_up_prepares_the_worktrees_of_agents_and_of_the_check(project: Project, 
         until(lambda: blockers.open_questions(project.store, "fixes"))
         assert "the registry is down" in blockers.open_questions(project.store, "fixes")[0].question
         outage.unlink()
-        until(lambda: project.store.counts().queues["fixes.landing"].done)
+        until(lambda: project.store.counts().queues["fixes"].done)
         workers.terminate()
         workers.communicate()
     assert project.store.task("late").failures == 0

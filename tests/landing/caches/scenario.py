@@ -56,9 +56,9 @@ class Scenario:
         finish(self.project, {name: files | {name: "text"}})
         commit = self.project.git("rev-parse", f"tessera/{name}/1")
         land(self.project, check=self.sample.check, workspace=self.workspace)
-        repair = outcome(self.project, name).get("sent_back_as")
+        repair = outcome(self.project, name).get("sent_back")
         if repair:
-            self.project.store.cancel(repair, "not needed")
+            self.project.store.cancel(name, "not needed")
         return commit, not repair
 
     def failures_in_new_clone(self, commit):

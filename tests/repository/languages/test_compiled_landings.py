@@ -13,7 +13,7 @@ from tessera.repository.sandbox.sandbox import Sandbox
 from tessera.repository.workspace.workspaces import Workspaces
 from tests.landing.target_runs import check_target, target_of
 from tests.support.team.in_process import invoke
-from tests.support.team.landings import LANDINGS, finish, land, outcome
+from tests.support.team.landings import QUEUE, finish, land, outcome
 
 pytestmark = pytest.mark.external
 
@@ -72,8 +72,8 @@ def settings_for(project, files):
 
 
 def question_about(project, name):
-    questions = blockers.all_open_questions(project.store, LANDINGS)
-    (question,) = (each.question for each in questions if each.task_id == f"land:{name}")
+    questions = blockers.all_open_questions(project.store, QUEUE)
+    (question,) = (each.question for each in questions if each.task_id == name)
     return question
 
 
@@ -102,7 +102,7 @@ def test_a_known_failure_excuses_only_itself(project, sample, request, monkeypat
     finish(project, {"broken": {sample.source: files[sample.source].replace("(1)", "(2)")}})
     land(project, **options)
     assert one in outcome(project, "broken")["why"]
-    project.store.cancel(outcome(project, "broken")["sent_back_as"], "not needed")
+    project.store.cancel("broken", "not needed")
 
     without = {
         name: re.sub("(?s)«.*»", "", text).replace("(1)", "(2)") for name, text in sample.files.items()

@@ -13,6 +13,8 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
+import msgspec
+
 from tessera.changes.change import Ending, Phase, Work
 from tessera.changes.events import Submitted
 from tessera.changes.lookups import all_changes
@@ -38,6 +40,16 @@ def finish(
 ) -> None:
     """Submit one task per branch, as an agent's worker would. `branches` maps task ids to their files."""
     base = project.git("rev-parse", base)
+    for (name, files), commit in zip(
+        branches.items(), _commit_branches(project, branches, base), strict=True
+    ):
+        work = Work(f"tessera/{name}/1", commit, base)
+        _submit(project, name, work, list(files), brief=briefs[name] if briefs else {})
+
+
+def _commit_branches(
+    project: Project, branches: Mapping[str, Mapping[str, str | bytes]], base: str
+) -> list[str]:
     stream = b""
     for name, files in branches.items():
         header = f"commit refs/heads/tessera/{name}/1\ncommitter Ann <ann@example.org> 1700000000 +0000\n"
@@ -47,25 +59,28 @@ def finish(
             stream += f"M 644 inline {file}\ndata {len(data)}\n".encode() + data + b"\n"
     command = ["git", "fast-import", "--quiet"]
     subprocess.run(command, input=stream, cwd=project.path, env=project.env, check=True)
-    commits = project.git("rev-parse", *(f"tessera/{name}/1" for name in branches)).split()
+    return project.git("rev-parse", *(f"tessera/{name}/1" for name in branches)).split()
+
+
+def finish_on_top(project: Project, name: str, earlier: str, files: Mapping[str, str]) -> None:
+    """Submit a task whose branch includes that of its dependency, which has ended, as version 0.9 did."""
+    below = submitted(project, earlier)
+    includes = (*below.get("includes", ()), below["commit"])
+    (commit,) = _commit_branches(project, {name: files}, below["commit"])
+    work = Work(f"tessera/{name}/1", commit, below["base"], includes=includes)
+    _submit(project, name, work, list(files), brief={}, depends_on=[earlier])
+
+
+def _submit(project: Project, name: str, work: Work, files: list[str], **fields: Any) -> None:
     store = project.store
     store.define_queue(QUEUE, coding_agents=True)
-    for (name, files), commit in zip(branches.items(), commits, strict=True):
-        brief = briefs[name] if briefs else {}
-        store.enqueue(queue=QUEUE, kind="code", brief=brief, task_id=name, title=f"Do {name}", priority=1)
-        lease = store.claim(QUEUE, "agent")
-        assert lease.task_id == name
-        work = Work(f"tessera/{name}/1", commit, base)
-        output = {
-            "answer": "Done.",
-            "branch": work.branch,
-            "commit": commit,
-            "base": base,
-            "files": list(files),
-        }
-        store.advance_code_change(
-            name, Submitted(work, lands=True), fencing_token=lease.fencing_token, output=output
-        )
+    store.enqueue(queue=QUEUE, kind="code", task_id=name, title=f"Do {name}", priority=1, **fields)
+    lease = store.claim(QUEUE, "agent")
+    assert lease.task_id == name
+    output = {"answer": "Done.", **msgspec.json.decode(msgspec.json.encode(work)), "files": files}
+    store.advance_code_change(
+        name, Submitted(work, lands=True), fencing_token=lease.fencing_token, output=output
+    )
 
 
 def landing_tasks(project: Project, state: str) -> list[TaskView]:
