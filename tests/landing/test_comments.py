@@ -322,7 +322,7 @@ def test_the_hints_after_a_failed_landing_name_the_users_task(project, workers, 
     project.store.define_queue(QUEUE, max_attempts=1)
     issue, task_id = workers.issue("Add a", "echo 1 > a")
     workers.step()
-    lease = project.store.claim(QUEUE, "lander", addresses=[DEFAULT_LANDER], only_addressed=True)
+    lease = project.store.claim(QUEUE, "lander", addresses=[DEFAULT_LANDER], only_addressed=[QUEUE])
     project.store.submit(lease.task_id, lease.fencing_token, None, "key", ok=False, error="no")
     workers.poll()
     assert f"`tessera retry {task_id}`" in workers.posts(issue)[0]

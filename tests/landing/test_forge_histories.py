@@ -74,7 +74,7 @@ class History(ForgeWorkers):
     def _make_due(self, phase):
         """Also end long delays, so that a lost response does not stall the history."""
         if phase is Phase.WORKING or self.proxy.dropped:
-            self.store.edit_tasks([task.task_id for task in self._ready(phase)], delay_seconds=0)
+            self.store.edit_tasks(self._ready(phase), delay_seconds=0)
         return super()._make_due(phase)
 
     def _after_request(self, request):
@@ -226,7 +226,9 @@ class History(ForgeWorkers):
             assert len(states) < 40, "the team does not settle"
             self.step()
             self.proxy.dropped.clear()
-            tasks = [(each.task.task_id, each.task.state, each.change) for each in all_changes(self.store, QUEUE)]
+            tasks = [
+                (each.task.task_id, each.task.state, each.change) for each in all_changes(self.store, QUEUE)
+            ]
             states.append((tasks, [(pull["state"], pull["head"]["sha"]) for pull in self.team.pulls()]))
         assert max(self.open_counts().values(), default=0) <= 1
 

@@ -238,7 +238,10 @@ def test_a_person_takes_over_and_can_cancel_retry_and_close(
     team.close(number)
     workers.reach("a", "failed", rounds=3)
     assert "timeout" in workers.prompts("a")[2]
-    assert store.code_change("a").task.cancel_reason == f"a person has closed {pull['html_url']} without merging it"
+    assert (
+        store.code_change("a").task.cancel_reason
+        == f"a person has closed {pull['html_url']} without merging it"
+    )
     assert f"To continue, reopen {pull['html_url']}" in cli.run("retry", "a", code=1)
     assert (len(team.pulls()), len(team.comments(number)), team.files(pull["head"]["ref"])["a"]) == (
         1,
@@ -665,7 +668,9 @@ def test_missing_ci_is_reported_early(
         assert "No job has started. If the repository has no CI, set ci = false" in " ".join(text.split())
 
 
-def test_a_merged_task_is_redone_in_a_new_pull_request(project: Project, workers: ForgeWorkers, cli: InProcess) -> None:
+def test_a_merged_task_is_redone_in_a_new_pull_request(
+    project: Project, workers: ForgeWorkers, cli: InProcess
+) -> None:
     workers.rules = {"merge": True}
     workers.task("a", "echo 1 > one")
     first = workers.reach("a", "CI")

@@ -67,7 +67,7 @@ class Source:
         return body
 
     def claim_landing(self):
-        return self.store.claim(QUEUE, "lander", addresses=[DEFAULT_LANDER], only_addressed=True)
+        return self.store.claim(QUEUE, "lander", addresses=[DEFAULT_LANDER], only_addressed=[QUEUE])
 
     def finish(self, number=None):
         """Submit the next task as an agent would."""

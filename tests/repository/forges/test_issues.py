@@ -199,7 +199,9 @@ def test_tasks_without_a_stored_generation_are_found_and_a_copy_is_not(issues, s
     number = issues.team.open_issue("One", label=LABEL)
     old_origin = {"repository": issues.team.repository, "number": number, "url": ""}
     for task_id in (issues.id(number), issues.id(number, ".2"), "copy"):
-        store.enqueue(queue=QUEUE, kind="task", brief={"do": "One", origin.ORIGIN: old_origin}, task_id=task_id)
+        store.enqueue(
+            queue=QUEUE, kind="task", brief={"do": "One", origin.ORIGIN: old_origin}, task_id=task_id
+        )
     issues.settle()
     assert [task.state for task in store.tasks(QUEUE).tasks] == ["cancelled", "ready", "ready"]
     assert store.code_change(issues.id(number)).change.ending is Ending.REPLACED

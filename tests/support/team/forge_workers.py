@@ -12,11 +12,14 @@ from unittest import mock
 
 import msgspec
 
+from tessera.changes.change import Phase
+from tessera.changes.lookups import output_of
+from tessera.changes.models import StoredChange
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.timestamps import instant_us
 from tessera.landing import poller
-from tessera.landing.lifecycle import resolution
+from tessera.landing.lifecycle import workflow_steps
 from tessera.landing.lifecycle.pull_request_state import link_of
 from tessera.landing.pull_requests.watcher import Watcher
 from tessera.repository import config
@@ -69,7 +72,7 @@ class ForgeWorkers(Workers):
         project.git("config", "remote.origin.pushurl", team.git_url())
         team.send(project.git, "+main")
         project.git("update-ref", "refs/remotes/origin/main", "main")
-        self._store.define_queue(QUEUES[1], backoff_base_seconds=0)
+        self._define_queues()
         self._store.define_queue(poller.queue_for(QUEUES))
 
     @contextmanager
@@ -101,10 +104,10 @@ class ForgeWorkers(Workers):
             project.env |= self.team.env
             project.git("remote", "add", "origin", self.team.fetch_url())
             project.git("config", "remote.origin.pushurl", self.team.git_url())
-            project.store.define_queue(QUEUES[1], backoff_base_seconds=0)
         self.checkout = project.path
         self._project = project
         self._store = self.lander_store = project.store
+        self._define_queues()
 
     def issue(self, title: str, *scripts: str) -> tuple[int, str]:
         """Open a labelled issue whose task runs `scripts`. Return its number and the id of that task."""
@@ -125,9 +128,9 @@ class ForgeWorkers(Workers):
         """Poll once, and then give each task and landing that is due one lease."""
         self.poll()
         self._reporter.released.clear()
-        if self._make_due(QUEUES[1]):
+        if self._make_due(Phase.LANDING):
             self._land(self.landing)
-        if agents and self._make_due(QUEUE):
+        if agents and self._make_due(Phase.WORKING):
             self._work({}, self.landing)
 
     def reach(self, task_id: str, status: str, *, rounds: int | None = None, agents: bool = True) -> Json:
@@ -136,7 +139,7 @@ class ForgeWorkers(Workers):
             lambda: self.status(task_id) == status and rounds in (None, len(self.prompts(task_id))),
             agents=agents,
         )
-        link = link_of(self._store, self._store.task(task_id))
+        link = link_of(self.change(task_id))
         assert link is not None
         return self.team.pull(link.number)
 
@@ -144,20 +147,27 @@ class ForgeWorkers(Workers):
         """Run at least one step, and more until a condition holds."""
         until(lambda: self.step(agents=agents) or condition(), "the team")
 
+    def change(self, task_id: str) -> StoredChange:
+        """Return a task's change. For a workflow's call, return its newest landing or repair."""
+        return workflow_steps.newest(self._store, self._store.code_change(task_id))
+
     def status(self, task_id: str) -> str:
         """Return what a task's pull request waits for, or else how far the task has come."""
-        link = link_of(self._store, self._store.task(task_id))
-        found = resolution.resolve(self._store, task_id)
-        assert found is not None
-        return link.waiting_for if link and link.waiting_for else found.state.name.lower()
+        found = self.change(task_id)
+        link = link_of(found)
+        if link and link.waiting_for:
+            return link.waiting_for
+        if found.task.state == "done":
+            return "landed" if found.change.landed else "done"
+        return "failed" if found.has_ended else found.change.phase
 
     def outcome(self, task_id: str) -> Json:
-        """Return the output of a task's last landing."""
-        found = resolution.resolve(self._store, task_id)
-        assert found is not None
-        assert found.landing is not None
-        (result,) = self._store.results(found.landing.task_id)
-        return result.output
+        """Return the result of a delivered task."""
+        return output_of(self._store, self.change(task_id).task.task_id)
+
+    def _define_queues(self) -> None:
+        self._store.define_queue(QUEUE, coding_agents=True)
+        self._store.define_queue(QUEUES[1], backoff_base_seconds=0)
 
     def _spec(self, agents: dict[str, Any] | None, landing: dict[str, Any]) -> WorkerSpec:
         rules = None if self.rules is None else config.PullRequests(**self.rules)
@@ -178,17 +188,17 @@ class ForgeWorkers(Workers):
                 create_worker(
                     spec, self.lander_store, say, real_runtime(), self._reporter, True, forge=forge
                 ),
-                QUEUES[1],
+                Phase.LANDING,
             )
 
-    def _make_due(self, queue: str) -> bool:
-        """End the short delays of a queue's tasks. Return True if a task can be claimed."""
+    def _make_due(self, phase: Phase) -> bool:
+        """End the short delays of the tasks in a phase. Return True if one can be claimed."""
         now_us = real_runtime().now_us()
-        for task in self._store.tasks(queue, "ready").tasks:
+        for task in map(self._store.task, self._ready(phase)):
             if task.not_before and instant_us(task.not_before) < now_us + SOON_US:
                 self._store.edit_tasks([task.task_id], delay_seconds=0)
-        return self._has_claimable(queue)
+        return self._has_claimable(phase)
 
-    def _has_claimable(self, queue: str) -> bool:
-        ready = self._store.tasks(queue, "ready").tasks
-        return any(not task.not_before and task.task_id not in self._reporter.released for task in ready)
+    def _has_claimable(self, phase: Phase) -> bool:
+        ready = map(self._store.task, self._ready(phase) - self._reporter.released)
+        return any(not task.not_before for task in ready)

@@ -28,7 +28,7 @@ from tessera.core.limits import NOTE_BYTES_MAX, PAGE_MAX
 from tessera.landing.issues import conversation, issue_tasks
 from tessera.landing.lifecycle import checkpoint, issue_messages, origin
 from tessera.landing.lifecycle.commit_message import summary_of
-from tessera.landing.lifecycle.held_change import held
+from tessera.landing.lifecycle.held_change import held, is_retry_of_phase
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Postponed
 from tessera.landing.lifecycle.team_tasks import own_questions
 from tessera.landing.lifecycle.work import fitted
@@ -111,7 +111,9 @@ def _copy(store: Tessera, notes: Sequence[Note], subtask: StoredChange) -> None:
     stored = {note.subject for note in issue_messages.received(store, subtask)}
     for note in notes:
         if note.subject not in stored:
-            store.note(note.text, subtask.task.task_id, worker=note.worker, kind="message", subject=note.subject)
+            store.note(
+                note.text, subtask.task.task_id, worker=note.worker, kind="message", subject=note.subject
+            )
 
 
 def update_task_text(
@@ -328,9 +330,7 @@ class UnreadComments:
         if not notes:
             return None
         is_at_limit = candidate.causes.count(Cause.COMMENTS) >= issue_messages.RUNS_MAX
-        task = held(context).task
-        was_just_retried = task.requeued_from is not None and task.created_at >= candidate.change.since
-        if is_at_limit and not was_just_retried:
+        if is_at_limit and not is_retry_of_phase(context):
             raise issue_messages.endless_dialogue()
         why = ["The issue has new comments.", activity.describe_messages(notes), activity.HOW_TO_REPLY]
         return NeedsChanges("\n\n".join(why), Cause.COMMENTS)

@@ -281,9 +281,7 @@ class IssueSource:
             return False  # the list changed between two of its pages
         task = self._active.get(number)
         is_closed = issue is None or not issue.is_open
-        return not (
-            task and not task.has_ended and self._may_have_landed(number, task, is_closed=is_closed)
-        )
+        return not (task and not task.has_ended and self._may_have_landed(number, task, is_closed=is_closed))
 
     def _confirmation_question(self, withdrawn: dict[int, Issue | None]) -> str:
         """Return a question for a person if so many issues were withdrawn that it may be a mistake."""

@@ -15,6 +15,7 @@ from tessera.changes.models import Round, StoredChange
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_pages
 from tessera.landing.lifecycle import agent_checkpoint
+from tessera.landing.lifecycle.origin import with_predecessors
 from tessera.library import Tessera
 from tessera.queue.models import Note
 from tessera.worker import Failed
@@ -40,26 +41,35 @@ def is_from_issue(note: Note) -> bool:
 
 
 def received(store: Tessera, found: StoredChange) -> list[Note]:
-    """Return the messages from the issue to a change."""
-    return list(filter(is_from_issue, all_messages(store, found.task_ids)))
+    """Return the messages from the issue to a change, and to those that it follows up."""
+    return _history(store, found)[0]
 
 
 def unread(store: Tessera, found: StoredChange) -> list[Note]:
     """Return the messages from the issue with which no round has finished."""
-    heard = _heard_in(found.rounds)
-    return [note for note in received(store, found) if note.note_id not in heard]
+    notes, rounds = _history(store, found)
+    heard = _heard_in(rounds)
+    return [note for note in notes if note.note_id not in heard]
 
 
 def newly_read(store: Tessera, found: StoredChange) -> list[Note]:
     """Return the messages from the issue that were new in the last round."""
-    new = _heard_in(found.rounds) - _heard_in(found.rounds[:-1])
-    return [note for note in received(store, found) if note.note_id in new] if new else []
+    notes, rounds = _history(store, found)
+    new = _heard_in(rounds[-1:]) - _heard_in(rounds[:-1])
+    return [note for note in notes if note.note_id in new]
 
 
 def endless_dialogue() -> Failed:
     """Return the failure of a task whose issue gets a new comment whenever the agent runs."""
     problem = f"its issue still has new comments after {RUNS_MAX} runs of the agent"
     return Failed(f"{problem}. Retry it to continue", retry=False)
+
+
+def _history(store: Tessera, found: StoredChange) -> tuple[list[Note], list[Round]]:
+    """Return the issue's messages to a change and its predecessors, and their rounds."""
+    changes = with_predecessors(store, found)
+    messages = all_messages(store, (task_id for each in changes for task_id in each.task_ids))
+    return list(filter(is_from_issue, messages)), [one for each in changes for one in each.rounds]
 
 
 def _heard_in(rounds: Iterable[Round]) -> set[str]:

@@ -141,9 +141,9 @@ def _message_of_fix(visit: Visit) -> str:
     # Commit conventions, which CI may enforce, often apply to the start of the subject.
     prefix = _SUBJECT_PREFIX.match(message)
     subject = prefix[0] + purpose if prefix else purpose[0].upper() + purpose[1:]
-    this_round = commit_message.contributions(
-        visit.context.store, visit.candidate.task, visit.candidate.output
-    )[-1]
+    store = visit.context.store
+    author = store.code_change(visit.candidate.task.task_id)  # in a workflow, its call
+    this_round = commit_message.contributions(store, author, author.rounds[-1])[-1]
     names = {"Agent": this_round.agent, "Model": this_round.model, "Continued-By": None, "Repaired-By": None}
     trailers = [*(each for each in trailers_of(message) if each[0] not in names), *names.items()]
     return compose(subject, [visit.candidate.answer], trailers)
