@@ -149,7 +149,9 @@ class ForgeWorkers(Workers):
 
     def change(self, task_id: str) -> StoredChange:
         """Return a task's change. For a workflow's call, return its newest landing or repair."""
-        return workflow_steps.newest(self._store, self._store.code_change(task_id))
+        newest = workflow_steps.newest(self._store, task_id)
+        assert newest is not None
+        return self._store.code_change(newest.task.task_id)
 
     def status(self, task_id: str) -> str:
         """Return what a task's pull request waits for, or else how far the task has come."""
