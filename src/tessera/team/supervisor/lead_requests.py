@@ -301,6 +301,11 @@ def _target_branch(
         head = checkout.commit_of("HEAD")
         name = place.branch or _branch_name_for(text, head, place.request)
         return name, _ensure_branch(checkout, name, place.base or current or head)
+    if place.uncommitted and not current:
+        raise InvalidRequest(
+            "no branch is checked out, as during a rebase, so no change can be applied to the files. The user"
+            " must finish or abort that, or switch to a branch"
+        )
     target = checkout.current_branch()
     if landing.into not in (None, target):
         raise InvalidRequest(
