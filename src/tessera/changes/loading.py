@@ -1,8 +1,6 @@
 """Read many changes in one transaction, for the team board and the tree of a job.
 
-A *change* is a task for a coding agent, with its follow-up tasks: retries, further *rounds* of work, and
-*landings*, which check and merge its branch. `Loader` reads them and groups them into one `Chain` per change.
-`Positions` then works out each change's state and column. A *job* is a set of tasks that an agent delegated.
+`Loader` reads the changes, and `Positions` works out the state and the column of each.
 """
 
 from __future__ import annotations
@@ -14,19 +12,9 @@ from msgspec import Struct
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.changes import problems, stored
-from tessera.changes.chains import STOPPED, Chain, Snapshot
-from tessera.changes.names import (
-    JOIN_KIND,
-    LANDING_QUEUE_SUFFIX,
-    LEFT_PLAN,
-    WITHDRAWN,
-    derived_id,
-    helper_queues,
-    next_round_id,
-    original_id,
-    with_landings,
-)
+from tessera.changes import problems, reading, stored
+from tessera.changes.change import LEFT_PLAN, Change, Phase
+from tessera.changes.names import JOIN_KIND, LANDING_QUEUE_SUFFIX
 from tessera.changes.reviews.verdicts import APPROVE
 from tessera.changes.state import FINAL_STAGES, Facts, Need, Stage, State, state_of
 from tessera.core.canonical_json import json_text
@@ -58,95 +46,82 @@ _NO_SERIAL: Final = 2**53  # greater than any task's serial (row number)
 _LINKS_MAX: Final = 10 * TASKS_MAX
 
 
-class CardTask(Struct, eq=False):
-    """A stored task that belongs to a card on the kanban board: an agent's task or a merge task.
+class Loaded(Struct, eq=False):
+    """A change with its newest task. In a job, any other task also counts as a change.
 
-    `row` is the task's database row.
+    Attributes:
+        serials: Those of all its tasks, oldest first. Each retry has its own.
+        earlier: If a workflow runs each round and each landing as a change, those that led to this one.
     """
 
+    change: Change
     row: TaskRow
-    task_id: str
     queue: str
-    kind: str
-    state: str
-    last_error: str | None
-    requeued_as: str | None = None
+    serials: list[int]
+    task_ids: list[str]
+    is_coding: bool
+    earlier: list[Loaded] = []
+
+    @property
+    def parts(self) -> list[Loaded]:
+        """The stored changes that are shown as this one, oldest first."""
+        return [*self.earlier, self]
+
+    @property
+    def has_ended(self) -> bool:
+        """True if its task is done, dead or cancelled."""
+        return self.row.state in ENDED
 
 
 def coding_queues(tx: Transaction, caller: Caller) -> list[str]:
-    """Return the names of the team queues that the caller may read.
-
-    A queue such as "work" belongs to a team if its merge queue, "work.landing", also exists. The caller must
-    be able to read both.
-    """
-    queues = tasks.visible_queues(tx, caller)
-    return with_landings(
-        {
-            queue.name
-            for queue in queues
-            if queue.workspace_id is None and grants.sees_queue(caller, queue.name)
-        }
+    """Return the sorted names of the coding agents' queues that the caller may read."""
+    numbers = reading.coding_queues(tx)
+    return sorted(
+        queue.name
+        for queue in (tasks.visible_queues(tx, caller) if numbers else ())
+        if queue.queue in numbers and queue.workspace_id is None and grants.sees_queue(caller, queue.name)
     )
 
 
-def by_serial(tx: Transaction, statement: str, loaded: Iterable[CardTask], **params: Any) -> dict[int, Any]:
-    """Run a SQL statement for the tasks in `loaded`, and return its rows by `serial` (internal task id).
-
-    The statement must return at most one row per task.
-    """
-    serials = sorted({task.row.serial for task in loaded})
-    rows = tx.all(statement, serials=json_text(serials), **params) if serials else []
+def by_serial(tx: Transaction, statement: str, serials: Iterable[int], **params: Any) -> dict[int, Any]:
+    """Run a SQL statement that returns at most one row for each task, and return its rows by `serial`."""
+    wanted = sorted(set(serials))
+    rows = tx.all(statement, serials=json_text(wanted), **params) if wanted else []
     return {row.serial: row for row in rows}
 
 
 class Loader:
-    """Loads a team's tasks, along with their follow-up tasks, such as retries and merges.
-
-    Only tasks in team queues that the caller may read are loaded.
-    """
+    """Loads the changes in the teams' queues that the caller may read."""
 
     def __init__(self, tx: Transaction, caller: Caller, others: Container[int] = ()) -> None:
-        """Prepare to load. `others` has the numbers of further queues that the caller may read."""
+        """Prepare to load. In the queues with the numbers `others`, tasks of any kind are loaded."""
         self.tx = tx
         self.queues = coding_queues(tx, caller)
-        known = {*self.queues, *helper_queues(self.queues)}
-        visible = tasks.visible_queues(tx, caller)
-        self.queues += [row.name for row in visible if row.queue in others and row.name not in known]
-        self.tasks: dict[int, CardTask] = {}  # by serial
-        self.outcomes: dict[str, stored.Outcome] = {}  # by the landing's id
+        self.rows: dict[int, TaskRow] = {}  # by serial
+        self.by_serial: dict[int, Loaded] = {}  # by that of any of its tasks
         self._caller = caller
+        self._others = others
         names = {*self.queues, *(name + LANDING_QUEUE_SUFFIX for name in self.queues)}
         self._names = {
             row.queue: row.name
-            for row in visible
-            if row.name in names and grants.sees_queue(caller, row.name)
+            for row in tasks.visible_queues(tx, caller)
+            if (row.name in names or row.queue in others) and grants.sees_queue(caller, row.name)
         }
-        self._lineages = Lineages(tx)
-        self._known: set[str] = set()  # the ids that were loaded or looked for
 
     def add_queues(self, queues: list[str]) -> bool:
         """Load the tasks in `queues`, up to `TASKS_MAX` per state. Return False if any were left out.
 
         If there are too many, the oldest unfinished tasks and the newest finished tasks are loaded.
         """
-        agent_queues = [number for number, name in self._names.items() if name in queues]
-        landing_queues = [
-            number
-            for number, name in self._names.items()
-            if name.removesuffix(LANDING_QUEUE_SUFFIX) in queues and name not in queues
-        ]
-        wanted = [(agent_queues, [state]) for state in (LEASED, READY, WAITING, DONE, DEAD, CANCELLED)]
+        names = {*queues, *(name + LANDING_QUEUE_SUFFIX for name in queues)}
+        numbers = [number for number, name in self._names.items() if name in names]
         rows: list[TaskRow] = []
         is_complete = True
-        for numbers, states in (
-            *wanted,
-            (landing_queues, [LEASED, READY, WAITING]),
-            (landing_queues, [DEAD]),
-        ):
+        for state in (LEASED, READY, WAITING, DONE, DEAD, CANCELLED):
             params = dict(
-                queues=json_text(numbers), states=json_text(states), kind=None, effect=None, awake_at=None
+                queues=json_text(numbers), states=json_text([state]), kind=None, effect=None, awake_at=None
             )
-            if states[0] in (DONE, *FAILED):
+            if state in ENDED:
                 page = self.tx.all("latest_tasks_of", before=_NO_SERIAL, limit=TASKS_MAX + 1, **params)
             else:
                 page = self.tx.all("earliest_tasks_of", after=0, limit=TASKS_MAX + 1, **params)
@@ -156,71 +131,65 @@ class Loader:
         self.add(rows)
         return is_complete
 
-    def add_active_landings(self) -> None:
-        """Load the changes of up to `TASKS_MAX` landings that are queued or running."""
-        queues = json_text([number for number, name in self._names.items() if name not in self.queues])
-        filters = dict(
-            queues=queues, states=json_text([LEASED, READY]), kind=None, effect=None, awake_at=None
-        )
-        self.add(self.tx.all("earliest_tasks_of", after=0, limit=TASKS_MAX, **filters))
+    def add_landing(self) -> None:
+        """Load up to `TASKS_MAX` unfinished changes that the merge worker has."""
+        queues = json_text(sorted(self._names))
+        found, _ = reading.page(self.tx, queues, phase=Phase.LANDING, unfinished=True, limit=TASKS_MAX)
+        self.add(each.task for each in found)
 
     def add(self, rows: Iterable[TaskRow]) -> None:
-        """Load the tasks in `rows` and all related tasks: earlier tries, retries and merge tasks."""
-        while new := self._keep(rows):
-            requeued = [task.row.serial for task in new if task.row.state in FAILED or task.row.requeued_from]
-            self._lineages.load(requeued)
-            serials = {member for serial in requeued for member in self._lineages.serials(serial)}
-            ids = sorted(self._linked_ids(new) - self._known)
-            self._known.update(ids)
-            rows = [
-                *tasks.numbered(self.tx, serials - self.tasks.keys()).values(),
-                *(tasks.tasks_by_id(self.tx, ids).values() if ids else ()),
-            ]
+        """Load the changes of the tasks in `rows`, and the calls whose work a workflow's change continues."""
+        new = {row.serial: row for row in rows if row.serial not in self.rows and row.queue in self._names}
+        self.rows |= new
+        unknown = [row for row in new.values() if row.serial not in self.by_serial]
+        changes = reading.changes_of(self.tx, unknown) if unknown else {}
+        for found in changes.values():
+            self._keep(found.change, found.task, found.serials, found.task_ids, is_coding=True)
+        plain = [row for row in unknown if row.serial not in changes and row.kind != JOIN_KIND]
+        self._add_plain([row for row in plain if row.queue in self._others])
+        if calls := sorted({task_id for found in changes.values() for task_id in _calls_of(found.change)}):
+            self.add(tasks.tasks_by_id(self.tx, calls).values())
 
-    def chains(self) -> list[Chain[CardTask]]:
-        """Return one group per user-added task, holding the task, its retries and its merge tasks.
-
-        The oldest group comes first. A group is left out if the caller's API key does not permit the original
-        task's kind.
-        """
-        for serial, task in self.tasks.items():
-            current = self.tasks.get(self._lineages.current(serial), task)
-            task.requeued_as = None if current is task else current.task_id
-        members = {task.task_id: task for _, task in sorted(self.tasks.items())}
-        unresolved = {name for name, task in members.items() if task.row.cancel_reason is None}
-        replaced = {name for name, task in members.items() if task.row.cancel_reason in LEFT_PLAN}
-        snapshot = Snapshot(
-            [(task, task.requeued_as) for task in members.values()], self.outcomes, unresolved
-        )
-        all_chains = snapshot.chains(self.queues, replaced)
+    def changes(self) -> list[Loaded]:
+        """Return the changes to show, oldest first, except those of a kind that the caller may not read."""
         kinds = self._caller.kinds
-        return [chain for chain in all_chains if kinds is None or chain.tasks[0].kind in kinds]
+        shown: dict[Loaded, None] = {}
+        by_call: dict[str, Loaded] = {}  # the newest change with the work of each call
+        for each in sorted(set(self.by_serial.values()), key=lambda each: each.serials[0]):
+            if each.change.ending in LEFT_PLAN or (kinds is not None and each.row.kind not in kinds):
+                continue
+            calls = _calls_of(each.change)
+            previous = dict.fromkeys(by_call[task_id] for task_id in calls if task_id in by_call)
+            each.earlier = list(dict.fromkeys(part for other in previous for part in other.parts))
+            for other in previous:
+                shown.pop(other, None)
+            by_call |= dict.fromkeys((*calls, *each.task_ids), each)
+            shown[each] = None
+        return list(shown)
 
-    def _keep(self, rows: Iterable[TaskRow]) -> list[CardTask]:
-        """Store the rows that are new and in a readable queue, and return them as `CardTask` objects."""
-        new = {
-            row.serial: CardTask(row, row.task_id, name, row.kind, STATES[row.state], row.last_error)
-            for row in rows
-            if row.serial not in self.tasks and (name := self._names.get(row.queue))
-        }
-        self.tasks |= new
-        self._known.update(task.task_id for task in new.values())
-        return list(new.values())
+    def _add_plain(self, rows: list[TaskRow]) -> None:
+        retried = (row.serial for row in rows if row.state in FAILED or row.requeued_from)
+        lineages = Lineages(self.tx, retried)
+        missing = {lineages.current(row.serial) for row in rows} - self.rows.keys()
+        self.rows |= tasks.numbered(self.tx, missing)
+        for row in rows:
+            task_ids = [member.task_id for member in lineages.members(row.serial)] or [row.task_id]
+            current = self.rows[lineages.current(row.serial)]
+            self._keep(Change(task_ids[0]), current, lineages.serials(row.serial), task_ids, is_coding=False)
 
-    def _linked_ids(self, loaded: list[CardTask]) -> set[str]:
-        """Return the ids that related tasks would have, and store the outcomes of the finished landings."""
-        done = [task for task in loaded if task.row.state == DONE]
-        ids = {derived_id("land", task.task_id) for task in done if task.queue in self.queues}
-        ids.update(next_round_id(task.task_id) for task in loaded if task.queue in self.queues)
-        ids.update(original_id(task.task_id) for task in loaded if ":" in task.task_id)
-        ids.update(task.task_id.removeprefix("land:") for task in loaded)
-        landings = (task for task in done if task.queue not in self.queues)
-        for serial, output in by_serial(self.tx, "last_outputs", landings).items():
-            if outcome := stored.outcome_in(lenient.decode(output.text, object)):
-                self.outcomes[self.tasks[serial].task_id] = outcome
-                if isinstance(outcome, stored.SentBack):
-                    ids.add(outcome.sent_back_as)
-        return ids
+    def _keep(
+        self, change: Change, row: TaskRow, serials: list[int], task_ids: list[str], *, is_coding: bool
+    ) -> None:
+        if row.queue in self._names and row.serial not in self.by_serial:
+            loaded = Loaded(change, row, self._names[row.queue], serials, task_ids, is_coding)
+            self.by_serial |= dict.fromkeys(serials, loaded)
+            self.rows[row.serial] = row
+
+
+def _calls_of(change: Change) -> list[str]:
+    """Return the ids of the workflow's calls whose work a change lands or repairs."""
+    earlier = change.returned.tasks if change.returned else ()
+    return [*earlier, *([change.source] if change.source else [])]
 
 
 class Ask(Struct, frozen=True):
@@ -250,7 +219,7 @@ class Position(Struct, frozen=True):
     note: str = ""
     fraction: float | None = None
     ask: Ask | None = None
-    waits_for: tuple[Chain[CardTask], ...] = ()
+    waits_for: tuple[Loaded, ...] = ()
 
     @property
     def stage(self) -> Stage:
@@ -269,19 +238,13 @@ class Positions:
         self._loader = loader
         self._needs: dict[int, list[int]] = {}  # the serials of dependencies, by the dependent's serial
         self._load_dependencies()
-        self.chains = loader.chains()
-        self._chain_of = {task.task_id: chain for chain in self.chains for task in chain.tasks}
-        unfinished = [chain.last for chain in self.chains if chain.last.row.state not in ENDED]
+        self.changes = loader.changes()
+        self._by_id = {task_id: each for each in self.changes for task_id in each.task_ids}
+        unfinished = [each.row for each in self.changes if not each.has_ended]
         self._progress: dict[int, ProgressRow] = by_serial(
-            tx, "progress_of_tasks", (task for task in unfinished if task.row.attempts)
+            tx, "progress_of_tasks", (row.serial for row in unfinished if row.attempts or row.requeued_from)
         )
-        stopped = [chain.tasks[-1] for chain in self.chains if chain.status in STOPPED]
-        self._withdrawn = {
-            serial
-            for serial, row in by_serial(tx, "overview_of", stopped).items()
-            if row.note_kind == "issue_closed"
-        }
-        queues = json_text(sorted({task.row.queue for task in unfinished}))
+        queues = json_text(sorted({row.queue for row in unfinished}))
         numbers = tx.all(
             "open_question_numbers_page_of",
             queues=queues,
@@ -294,52 +257,51 @@ class Positions:
         for row in handover.question_rows(tx, [number.value for number in numbers]) if numbers else ():
             self._questions.setdefault(row.serial, []).append(handover.question(row, tx.now))
 
-    def of(self, chain: Chain[CardTask]) -> Position:
+    def of(self, loaded: Loaded) -> Position:
         """Return a change's state, with a note on what it is doing or waiting for."""
-        row = chain.last.row
+        row = loaded.row
+        change = loaded.change
+        is_landing = change.phase is Phase.LANDING
         progress = self._progress.get(row.serial)
-        is_current = progress and chain.last.state == "leased" and progress.fencing_token == row.fencing_token
+        is_current = progress and row.state == LEASED and progress.fencing_token == row.fencing_token
         line, fraction = (progress.line or "", progress.fraction) if progress and is_current else ("", None)
-        # A task is claimed and released again and again until the work of its dependencies has landed.
-        awaited = {} if line else {id(other): other for other in self._awaited(row.serial, seen=set())}
-        saved = lenient.decode(progress.checkpoint, stored.Checkpoint) if progress and chain.landing else None
-        questions = self._questions.get(row.serial, ())
+        saved = lenient.decode(progress.checkpoint, stored.Checkpoint) if progress and is_landing else None
         facts = Facts(
-            questions=questions,
+            task_state=STATES[row.state],
+            questions=self._questions.get(row.serial, ()),
             wait_reason=None if row.wait_reason is None else WAIT_REASONS[row.wait_reason],
             checkpoint=saved or stored.Checkpoint(),
-            awaits_dependency=bool(awaited),
-            has_failed_dependency=any(question.purpose == "dependency" for question in questions),
-            is_withdrawn=chain.tasks[-1].row.serial in self._withdrawn,
+            is_dismissed=row.state == DEAD and row.cancel_reason is not None,
         )
-        state = state_of(chain, facts)
+        state = state_of(change, facts)
+        since = max(row.created_at, instant_us(change.since) if change.since else 0)
 
         if state.stage in FINAL_STAGES:
-            return Position(state, row.updated_at, _ending_note(chain, facts))
+            return Position(state, row.updated_at, _ending_note(row))
         if state.question:
-            return self._asking(state, state.question, chain.last)
+            return self._asking(state, state.question, loaded)
         if state.need is Need.ANSWER:
             return Position(state, row.updated_at, row.park_reason or "")
-        if chain.landing:
-            return Position(state, row.created_at, self._landing_note(chain.landing, facts.checkpoint, line))
+        if is_landing:
+            return Position(state, since, self._landing_note(loaded, facts.checkpoint, line))
         if state.stage is Stage.BLOCKED and row.wait_reason == CHILDREN:
             note = f"Waits for {row.pending_children:,} of {row.children:,} subtasks"
             return Position(state, row.updated_at, note)
         if state.stage is Stage.BLOCKED:
-            note = "" if awaited else "Waits for other tasks"
-            return Position(state, row.created_at, note, waits_for=tuple(awaited.values()))
+            awaited = tuple(dict.fromkeys(self._awaited(row.serial, seen=set())))
+            return Position(state, since, "" if awaited else "Waits for other tasks", waits_for=awaited)
         if state.stage is Stage.WORKING:
             return Position(state, row.claimed_at or row.updated_at, line, fraction)
         note = f"Will be retried: {redact(row.last_error)}" if row.failures and row.last_error else ""
-        return Position(state, row.created_at, note)
+        return Position(state, since, note)
 
-    def _asking(self, state: State, question: Question, task: CardTask) -> Position:
+    def _asking(self, state: State, question: Question, loaded: Loaded) -> Position:
         """Return the position of a change whose newest task has an open question."""
         problem = problems.kind_of(question)
         text = problems.description_in(question.question)[1] if problem else question.question
         ask = Ask(
             question_id=question.question_id,
-            task_id=task.task_id,
+            task_id=loaded.row.task_id,
             text=text,
             is_parked=question.park is not None,
             is_review=question.purpose == "review",
@@ -350,18 +312,18 @@ class Positions:
         if ask.is_review:
             return Position(state, since, "waiting for your review", ask=ask)
         if problem is problems.Kind.IDLE:
-            source = "check" if question.queue.endswith(LANDING_QUEUE_SUFFIX) else "agent"
+            source = "check" if loaded.change.phase is Phase.LANDING else "agent"
             return Position(
                 state, problems.idle_since(question), f"Idle: no output from its {source}", ask=ask
             )
         if problem is problems.Kind.DEPENDENCY:
-            if failed := self._chain_of.get(question.subject.get("task", "")):
+            if failed := self._by_id.get(question.subject.get("task", "")):
                 return Position(state, since, ask=ask, waits_for=(failed,))
             return Position(state, since, "Needs a task that has failed", ask=ask)
         return Position(state, since, text, ask=ask)
 
-    def _landing_note(self, landing: CardTask, saved: stored.Checkpoint, progress_line: str) -> str:
-        if saved.lands_after and landing.state == "ready":
+    def _landing_note(self, loaded: Loaded, saved: stored.Checkpoint, progress_line: str) -> str:
+        if saved.lands_after and loaded.row.state == READY:
             return f'lands after "{saved.lands_after}", which changes the same files'
         if progress_line:
             return progress_line
@@ -369,25 +331,30 @@ class Positions:
             return "waiting for a reviewer agent"
         if saved.pull_request and saved.pull_request.waiting_for:
             return stored.waiting_text(saved.pull_request.waiting_for, saved.pull_request.detail)
-        if saved.review and saved.review.was_asked:
-            answers = self._tx.all("inputs_of", serial=landing.row.serial)
-            answer = lenient.decode(answers[-1].input, dict) if answers else None
-            is_approved = saved.review.approvers or (answer or {}).get("decision") == APPROVE
+        if not (saved.review and saved.review.was_asked):
+            return "waiting to land"
+        answers = self._tx.all("inputs_of", serial=loaded.row.serial)
+        is_current = answers and answers[-1].park > loaded.change.parks_before
+        answer = lenient.decode(answers[-1].input, dict) if is_current else None
+        is_approved = saved.review.approvers or (answer or {}).get("decision") == APPROVE
+        if loaded.row.state == LEASED:
             return "approved, and being checked and landed" if is_approved else "acting on your review"
-        return "waiting to land"
+        return (
+            "approved, and waiting to land" if is_approved else "reviewed, and waiting for the merge worker"
+        )
 
-    def _awaited(self, serial: int, seen: set[int]) -> Iterator[Chain[CardTask]]:
+    def _awaited(self, serial: int, seen: set[int]) -> Iterator[Loaded]:
         """Yield the unfinished tasks that the task `serial` depends on.
 
         A join task, which exists only to bundle many dependencies, is replaced by the tasks that it bundles.
         """
         for number in self._needs.get(serial, ()):
-            if number not in seen and (task := self._loader.tasks.get(number)):
+            if number not in seen and (task := self._loader.rows.get(number)):
                 seen.add(number)
                 if task.kind == JOIN_KIND:
                     yield from self._awaited(number, seen)
-                elif (chain := self._chain_of.get(task.task_id)) and not chain.has_ended:
-                    yield chain
+                elif (other := self._by_id.get(task.task_id)) and not other.has_ended:
+                    yield other
 
     def _load_dependencies(self) -> None:
         """Load the dependencies of the unfinished tasks.
@@ -399,23 +366,18 @@ class Positions:
         for only_joins in (False, True):
             serials = [
                 serial
-                for serial, task in loader.tasks.items()
-                if task.row.dependencies
-                and task.row.state not in ENDED
-                and task.queue in loader.queues
-                and only_joins == (task.kind == JOIN_KIND)
+                for serial, row in loader.rows.items()
+                if row.dependencies and row.state not in ENDED and only_joins == (row.kind == JOIN_KIND)
             ]
             if serials:
                 links = self._tx.all("prerequisites_of_tasks", serials=json_text(serials), limit=_LINKS_MAX)
                 for link in links:
                     self._needs.setdefault(link.dependent, []).append(link.dependency)
-                missing = {link.dependency for link in links} - loader.tasks.keys()
+                missing = {link.dependency for link in links} - loader.rows.keys()
                 loader.add(tasks.numbered(self._tx, missing).values())
 
 
-def _ending_note(chain: Chain[CardTask], facts: Facts) -> str:
-    if chain.is_still_landed:
-        return f"Its follow-up was {chain.status}"
-    if chain.last.state == "cancelled":
-        return chain.last.row.cancel_reason or ""
-    return WITHDRAWN if facts.is_withdrawn else chain.reason
+def _ending_note(row: TaskRow) -> str:
+    if row.state == CANCELLED:
+        return row.cancel_reason or ""
+    return redact(row.last_error or "") if row.state == DEAD else ""

@@ -6,12 +6,13 @@ from tessera.core.rows import Row
 
 
 class Spending(Row, frozen=True):
-    """The total cost of a task's LLM calls, and the model that the latest call used."""
+    """The total cost of the LLM calls under one lease of a task, and the model and time of the latest call."""
 
     serial: int  # the task's row number
     cost_usd: float
     unpriced: int  # the calls that have no price
     model: str
+    created_at: int
 
 
 class Prerequisite(Row, frozen=True):

@@ -1,11 +1,12 @@
 -- name: spending_of_tasks
 -- row: Spending
--- The job costs and the latest model of each task in the JSON array `serials` that has jobs.
-select s.serial, s.cost_usd, s.unpriced, m.model
+-- The job costs and the latest model of each lease that has jobs, for the tasks in the JSON array `serials`.
+select s.serial, s.cost_usd, s.unpriced, m.model, m.created_at
 from (
   select b.serial, coalesce(sum(b.cost_usd), 0.0) as cost_usd, count(*) - count(b.cost_usd) as unpriced, max(b.job) as job
-  from json_each(:serials) j cross join jobs b on b.serial = j.value::bigint group by b.serial) s
-  cross join jobs m on m.job = s.job;
+  from json_each(:serials) j cross join jobs b on b.serial = j.value::bigint group by b.serial, b.fencing_token) s
+  cross join jobs m on m.job = s.job
+order by s.job;
 
 -- name: progress_of_tasks
 -- row: ProgressRow

@@ -476,7 +476,9 @@ def read_team(store: Tessera, agents: AgentList, health: models.Health, paused: 
         with suppress(NotFound, Forbidden):  # the key cannot access it
             counts = store.backlog(queue, by_recipient=True).recipients or {}
             if any(map(is_reserved, counts)) and _is_teams(store, queue):  # its supervisor reports on these
-                counts = {recipient: count for recipient, count in counts.items() if not is_reserved(recipient)}
+                counts = {
+                    recipient: count for recipient, count in counts.items() if not is_reserved(recipient)
+                }
             report.waiting.extend(_waiting(queue, counts, sent.tasks, agents))
     report.unread.extend(_unread(sent.tasks, agents, instant_us(health.time)))
     if sent.next is not None:

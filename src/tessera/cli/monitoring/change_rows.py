@@ -76,9 +76,7 @@ def read(
     )
 
 
-def _report(
-    store: Tessera, root: Path | None, tasks_by_queue: dict[str, list[UserTask]]
-) -> Report | None:
+def _report(store: Tessera, root: Path | None, tasks_by_queue: dict[str, list[UserTask]]) -> Report | None:
     """Report the repository's latest run. If none is recorded, report all the given tasks."""
     run, target = last_run.find(root)
     run = run or Run(tuple(tasks_by_queue))

@@ -247,8 +247,8 @@ def read_dashboard(
 
 
 def _current_jobs(store: Tessera, now_us: int) -> list[models.TeamJob]:
-    """Return the unfinished jobs, and the latest one if it has ended recently."""
-    jobs = job_rows.read(store, JOB_TASKS_MAX)
+    """Return the leads' unfinished jobs, and the latest one if it has ended recently."""
+    jobs = [job for job in job_rows.read(store, JOB_TASKS_MAX) if job.lead]
     is_fresh = bool(jobs) and instant_us(jobs[0].updated_at) > now_us - COST_SECONDS * SECOND_US
     return [job for job in jobs if not job.is_finished or (is_fresh and job is jobs[0])]
 

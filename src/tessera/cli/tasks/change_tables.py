@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Final
 
 from tessera import models
-from tessera.changes.git_history.landed import COMMIT_CHARS
 from tessera.changes.change import LEFT_PLAN
+from tessera.changes.git_history.landed import COMMIT_CHARS
 from tessera.changes.lookups import changes_among
 from tessera.changes.names import helper_queues
 from tessera.changes.state import Status

@@ -21,17 +21,24 @@ IDS_SHOWN: Final = 20
 
 
 def superseded_tasks(store: Tessera, task_ids: Sequence[str]) -> dict[str, str]:
-    """Return a reason not to retry, by id, for each task whose forge issue now has a newer task."""
-    from tessera.changes.lookups import coding_queues
+    """Return a reason not to retry, by id, for each change that its issue or pull request has outdated."""
+    from tessera.changes.change import Ending
+    from tessera.changes.lookups import changes_among
 
     reasons = {}
+    named = set(task_ids)
     with suppress(TesseraError):  # the command reports its own result
-        if coding_queues(store):
+        for found in changes_among(store, task_ids):
             from tessera.landing.lifecycle.origin import replacement_of
+            from tessera.landing.lifecycle.pull_request_state import link_of
 
-            for task_id in task_ids:
-                if newer := replacement_of(store, task_id):
-                    reasons[task_id] = f"its issue has a newer task, {newer}: follow or retry that one"
+            name = found.change.change_id
+            reason = ""
+            if newer := replacement_of(store, name):
+                reason = f"its issue has a newer task, {newer}: follow or retry that one"
+            elif found.change.ending is Ending.REJECTED and (link := link_of(found)):
+                reason = f"The pull request of {name} is closed. To continue, reopen {link.url}"
+            reasons |= dict.fromkeys(named.intersection(found.task_ids) if reason else (), reason)
     return reasons
 
 

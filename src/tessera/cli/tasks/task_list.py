@@ -45,7 +45,9 @@ def show(store: Tessera, limit: int, after: str | None, **filters: Any) -> None:
     if len(plain) < len(tasks):
         from tessera.cli.tasks import change_tables
 
-        team_table = change_tables.table(store, [task.task_id for task in tasks if task.queue in folded_queues])
+        team_table = change_tables.table(
+            store, [task.task_id for task in tasks if task.queue in folded_queues]
+        )
     titles = {task_id: line.title for task_id, line in lines.items()}
     render.show(TitledTasks(plain, cursor, titles=titles, team_table=team_table))
     listing.explain()

@@ -298,7 +298,9 @@ class TimelineReader:
     def _tasks_of(self, found: StoredChange) -> list[TaskView]:
         earlier = []
         for task_id in found.task_ids[-REQUEUES_MAX - 1 :]:
-            with suppress(NotFound, Forbidden):  # removed by retention, or in a queue that the key cannot read
+            with suppress(
+                NotFound, Forbidden
+            ):  # removed by retention, or in a queue that the key cannot read
                 earlier += [self._store.task(task_id)] if task_id != found.task.task_id else []
         return [*earlier, found.task]
 

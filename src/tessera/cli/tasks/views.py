@@ -8,8 +8,7 @@ input, and a receipt is the proof of a submitted result.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from tessera import models

@@ -1,14 +1,14 @@
 """List jobs for the web UI: first those that need the user, however old they are, and then the others.
 
-A *job* is the tree of tasks that a lead (the agent that the user talks to) has delegated. The store has no
-record of it, so jobs are found through their tasks, and only those of one page are read in full.
+`latest_jobs.py` explains which tasks form a *job*. The store has no record of it, so jobs are found through
+their tasks, and only those of one page are read in full.
 
 Why: docs/decisions/web-ui.md#a-job-is-a-workflow
 """
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Collection
 from typing import Final, NamedTuple
 
 from msgspec import Struct
@@ -73,14 +73,14 @@ def list_jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskJob
     pending, is_partial = _waiting_tasks(tx, caller)
     entries = list(pending.items())
     waiting: list[TeamJob] = []
-    shown: set[str | None] = set()  # origins, of which a job with parts has several
+    shown: set[str] = set()  # origins and task ids, of which a job may have several
     position = request.skip
     while position < len(entries) and len(waiting) < request.waiting:
         origin, task_id = entries[position]
         position += 1
         if origin not in shown:
             flow = workflow(tx, runtime, caller, TaskRef(task_id))
-            shown.update(member.origin for member in flow.members)
+            shown.update(flow.names)
             waiting += [Job(tx, caller, flow).view(NEEDS_SHOWN_MAX)] if flow.is_job else []
     remaining = sum(origin not in shown for origin, _ in entries[position:])
     others, next_before = _others(tx, runtime, caller, request, pending) if request.latest else ([], None)
@@ -89,40 +89,46 @@ def list_jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskJob
 
 
 def _waiting_tasks(tx: Transaction, caller: Caller) -> tuple[dict[str, str], bool]:
-    """Return the id of a task that needs the user for each origin, in order, and whether any were cut."""
+    """Return the id of a task that needs the user for each origin, in order, and whether any were cut.
+
+    A change without an origin is listed under its own id.
+    """
     visible = tasks.visible_queues(tx, caller)
     queues = {row.name: row.queue for row in visible if grants.sees_queue(caller, row.name)}
     teams = coding_queues(tx, caller)
-    landings = [queues[name + LANDING_QUEUE_SUFFIX] for name in teams]
+    names = {*teams, *(name + LANDING_QUEUE_SUFFIX for name in teams)}
     rows = tx.all(
         "tasks_that_may_need_user",
         queues=json_text(sorted(queues.values())),
-        teams=json_text([*(queues[name] for name in teams), *landings]),
-        landings=json_text(landings),
+        teams=json_text(sorted(queues[name] for name in names & queues.keys())),
         labels=_DELEGATED,
         limit=CANDIDATES_MAX,
     )
-    if not rows:
+    if not (rows or teams):
         return {}, False
     candidates = tasks.numbered(tx, {row.value for row in rows}).values()
     loader = Loader(tx, caller, {row.queue for row in candidates})
     loader.add(candidates)
+    loader.add_landing()  # a pull request that waits for the user asks no question
     positions = Positions(loader)
     found = []
-    for chain in positions.chains:
-        origin = value_of(chain.tasks[0].row.labels, ORIGIN)
-        if origin and (position := positions.of(chain)).state.need:
-            found.append((position.state.need is Need.RETRY, position.since, origin, chain.tasks[0].task_id))
+    for each in positions.changes:
+        task_id = each.row.task_id
+        origin = value_of(each.row.labels, ORIGIN) or (task_id if each.is_coding else None)
+        if origin and (position := positions.of(each)).state.need:
+            found.append((position.state.need is Need.RETRY, position.since, origin, task_id))
     found.sort(key=lambda entry: entry[:2])
     return {origin: task_id for _, _, origin, task_id in found}, len(rows) >= CANDIDATES_MAX
 
 
 def _others(
-    tx: Transaction, runtime: Runtime, caller: Caller, request: AskJobs, waiting: Container[str | None]
+    tx: Transaction, runtime: Runtime, caller: Caller, request: AskJobs, waiting: Collection[str]
 ) -> tuple[list[TeamJob], int | None]:
     """Return the latest jobs without an origin in `waiting`, and the serial from which to continue."""
     jobs: list[TeamJob] = []
-    for serial, flow in latest(tx, runtime, caller, request.before, SEARCHES_MAX, waiting):
+    for serial, flow in latest(
+        tx, runtime, caller, request.before, SEARCHES_MAX, waiting, has_lone_changes=True
+    ):
         if flow is None:
             return jobs, serial
         if len(jobs) == request.latest:

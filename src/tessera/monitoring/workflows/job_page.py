@@ -1,8 +1,4 @@
-"""Read what a job's page shows besides the tree: the agents' conversation, and each task's tests and review.
-
-A *job* is the tasks that a lead agent has delegated. One delegated change takes several stored tasks: a
-*round* for each pass of an agent, and a *landing* that checks, reviews and merges its branch.
-"""
+"""Read what a job's page shows besides the tree: the conversation, and each task's tests and review."""
 
 from __future__ import annotations
 
@@ -13,11 +9,11 @@ from typing import Any, Final, NamedTuple
 from msgspec import Struct
 
 from tessera.access.grants import Caller
-from tessera.changes import stored
 from tessera.changes.cards import Card, Landing
+from tessera.changes.change import Cause, Ending, Phase
 from tessera.changes.failures import Failure, failure_in
-from tessera.changes.loading import CardTask, by_serial
-from tessera.changes.names import RETURNED, Cause, round_of
+from tessera.changes.loading import Loaded, by_serial
+from tessera.changes.lookups import phase_at
 from tessera.changes.problems import description_in
 from tessera.changes.reviews.verdicts import Verdict
 from tessera.changes.state import Need
@@ -27,14 +23,16 @@ from tessera.core.documents import lenient
 from tessera.core.purposes import PERSON_LABEL
 from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
+from tessera.core.states import CANCELLED
 from tessera.core.task_addresses import SENDER, without_warning
 from tessera.core.text.label_text import value_of
-from tessera.core.timestamps import instant_us
+from tessera.core.timestamps import instant_us, rfc3339
 from tessera.monitoring.workflows.jobs import Job, urgency
 from tessera.monitoring.workflows.members import Member, Workflow
 from tessera.monitoring.workflows.models import TeamJob, TeamTask
 from tessera.queue.lifecycle import handover
 from tessera.queue.models import Question
+from tessera.queue.state import tasks
 from tessera.storage.port import Transaction
 
 DOCUMENT_CHARS_MAX: Final = 200_000  # a longer input is not read, and only the start of a longer output
@@ -90,36 +88,29 @@ class JobPage(NamedTuple):
     waiting: list[TeamTask]  # the listed tasks that need the user, most pressing first
 
 
-class _Round(Struct, frozen=True):
-    """The part of a later round's input that says why the work was sent back."""
-
-    why: str = ""
-    causes: tuple[str, ...] = ()
-
-
 def job_page(tx: Transaction, runtime: Runtime, caller: Caller, request: AskJob) -> JobPage:
     """Return a job's tree, and its latest delegations, notes, questions, answers, reviews and results."""
     job = Job(tx, caller, request.flow)
-    members = {
-        task.task_id: member
-        for member, chain in job.chains.items()
-        for task in (*chain.tasks, *chain.landings)
-    }
-    loaded = [task for _, task in sorted(job.loader.tasks.items()) if task.task_id in members]
-    query = {"serials": json_text([task.row.serial for task in loaded]), "limit": request.messages + 1}
-    sent = [task for task in loaded if task.queue in job.loader.queues and not task.row.requeued_from]
+    parts = [(member, part) for member, each in job.changes.items() for part in each.parts]
+    members = {task_id: member for member, part in parts for task_id in part.task_ids}
+    loaded = sorted((part for _, part in parts), key=lambda part: part.serials[0])
+    serials = sorted(serial for part in loaded for serial in part.serials)
+    query = {"serials": json_text(serials), "limit": request.messages + 1}
+    sent = [part for part in loaded if not part.change.source]
     questions = handover.questions(tx, [row.value for row in tx.all("question_numbers_of_task", **query)])
     said = [
         *_requests(job, sent[-request.messages - 1 :]),
         *_notes(tx, query),
         *_questions(questions),
         *_results(job, query),
-        *(entry for task in loaded for entry in _endings(job, task, questions)),
+        *(entry for part in loaded for entry in _rounds(job, part)),
+        *(entry for part in loaded for entry in _reviews(job, part, questions)),
+        *(entry for part in loaded for entry in _ending(part)),
     ]
     said.sort(key=lambda entry: entry[0])  # by time
     view = job.view(request.tasks, stage=request.stage)
     listed = {task.task_id for task in view.tasks}
-    facts = {member.task_id: _facts(job, member) for member in job.chains if member.task_id in listed}
+    facts = {job.id_of(member): _facts(job, member) for member in job.changes if job.id_of(member) in listed}
     messages = _messages(job, members, said[-request.messages :])
     waiting = sorted((task for task in view.tasks if task.need), key=urgency)
     return JobPage(view, [*_without_repeats(messages, facts)], len(said) > request.messages, facts, waiting)
@@ -127,12 +118,10 @@ def job_page(tx: Transaction, runtime: Runtime, caller: Caller, request: AskJob)
 
 def _facts(job: Job, member: Member) -> TaskFacts:
     card = job.cards[member]
-    chain = job.chains[member]
-    landing = chain.shown_round.landing if chain.shown_round else chain.landing
     has_failed = card.position.state.need in (Need.RETRY, Need.UNBLOCK) and card.position.note
     return TaskFacts(
         card,
-        job.maker.landing(landing) if landing else None,
+        job.current_landing(job.changes[member]),
         failure_in(card.position.note) if has_failed else None,
     )
 
@@ -147,7 +136,7 @@ def _messages(job: Job, members: dict[str, Member], said: list[_Said]) -> Iterat
         )
         yield Message(
             at,
-            member.task_id,
+            job.id_of(member),
             job.cards[member].title,
             verb,
             job.short_name(author, task_id),
@@ -172,25 +161,48 @@ def _without_repeats(messages: Iterable[Message], facts: dict[str, TaskFacts]) -
         previous[message.task_id] = message.verb, identity
 
 
-def _requests(job: Job, loaded: list[CardTask]) -> Iterator[_Said]:
-    """Yield each task's input, and the reason for each further round unless a review already gives it."""
-    briefs = by_serial(job.loader.tx, "short_briefs_of_tasks", loaded, chars=DOCUMENT_CHARS_MAX)
-    for task in loaded:
-        row = briefs.get(task.row.serial)
-        brief = lenient.decode(row.text if row else None, dict) or {}
-        at = task.row.created_at
-        if not round_of(task.task_id)[0]:  # the first round has the number 0
-            sender = value_of(task.row.labels, SENDER)
+def _requests(job: Job, loaded: list[Loaded]) -> Iterator[_Said]:
+    """Yield each task's input or, for a follow-up, what it asks for."""
+    tx = job.loader.tx
+    serials = {each.serials[0] for each in loaded}
+    briefs = by_serial(tx, "short_briefs_of_tasks", serials, chars=DOCUMENT_CHARS_MAX)
+    rows = tasks.numbered(tx, serials)
+    for each in loaded:
+        row = rows[each.serials[0]]
+        returned = each.change.returned
+        if each.change.follows and returned:
+            yield _request(job, row.created_at, row.task_id, (returned.requests or [returned.why])[-1])
+        elif not each.earlier:
+            stored = briefs.get(row.serial)
+            brief = lenient.decode(stored.text if stored else None, dict) or {}
+            sender = value_of(row.labels, SENDER)
             words = without_warning(str(brief.get(text_tasks.WORDS, "")), sender)
-            yield at, task.task_id, "delegated" if sender else "added", sender, words
-        elif (rework := lenient.convert(brief, _Round, key=RETURNED)) and rework.causes:
-            words = without_warning(rework.why, job.lead)
-            if words != rework.why:  # text from the lead is wrapped in a warning for models
-                yield at, task.task_id, "followed up on", job.lead, words
-            elif rework.causes[-1] == Cause.REDO:
-                yield at, task.task_id, "asked to redo", None, words
-            elif rework.causes[-1] not in (Cause.REVIEWER, Cause.PERSON):
-                yield at, task.task_id, _SENT_BACK, None, words
+            yield row.created_at, row.task_id, "delegated" if sender else "added", sender, words
+
+
+def _request(job: Job, at: int, task_id: str, why: str) -> _Said:
+    words = without_warning(why, job.lead)
+    if words != why:  # text from the lead is wrapped in a warning for models
+        return at, task_id, "followed up on", job.lead, words
+    return at, task_id, "asked to redo", None, words
+
+
+def _rounds(job: Job, loaded: Loaded) -> Iterator[_Said]:
+    """Yield the agent's answer in each round, and why another followed unless a review already says that."""
+    change = loaded.change
+    task_id = loaded.row.task_id
+    rounds = job.maker.rounds(loaded)
+    causes = change.returned.causes if change.returned else ()
+    for each in rounds:
+        if each.submitted_at and not change.source and lenient.decode(bytes(each.output), dict):
+            yield instant_us(each.submitted_at), task_id, "finished", each.worker, _words(bytes(each.output))
+        if not (each.why and each.ended_at and causes):
+            continue
+        cause = causes[max(0, min(len(causes) - 1, len(causes) - change.round + each.number))]
+        if cause == Cause.REDO:
+            yield _request(job, instant_us(each.ended_at), task_id, each.why)
+        elif cause not in (Cause.REVIEWER, Cause.PERSON):
+            yield instant_us(each.ended_at), task_id, _SENT_BACK, None, without_warning(each.why, job.lead)
 
 
 def _notes(tx: Transaction, query: dict[str, Any]) -> Iterator[_Said]:
@@ -223,31 +235,41 @@ def _questions(questions: list[Question]) -> Iterator[_Said]:
 
 def _results(job: Job, query: dict[str, Any]) -> Iterator[_Said]:
     for row in job.loader.tx.all("newest_results", chars=DOCUMENT_CHARS_MAX, **query):
-        task = job.loader.tasks[row.serial]
-        author = row.worker if task.queue in job.loader.queues else None  # no agent works on a landing
-        if not row.ok:
-            yield row.submitted_at, task.task_id, _FAILED if author else _NOT_LANDED, author, row.error or ""
-        elif task.queue in job.loader.queues:
-            yield row.submitted_at, task.task_id, "finished", author, _words(row.output.encode())
+        loaded = job.loader.by_serial[row.serial]
+        task_id = loaded.task_ids[loaded.serials.index(row.serial)]
+        rounds = job.maker.rounds(loaded)
+        if not row.ok and phase_at(loaded.change, rounds, rfc3339(row.submitted_at))[1] is Phase.LANDING:
+            yield row.submitted_at, task_id, _NOT_LANDED, None, row.error or ""
+        elif not row.ok:
+            yield row.submitted_at, task_id, _FAILED, row.worker, row.error or ""
+        elif not (rounds or loaded.change.source):  # otherwise the rounds have the agent's answers
+            yield row.submitted_at, task_id, "finished", row.worker, _words(row.output.encode())
 
 
-def _endings(job: Job, task: CardTask, questions: list[Question]) -> Iterator[_Said]:
-    """Yield a reviewer agent's findings, a landing and a cancellation."""
-    review = job.maker.checkpoints.get(task.row.serial, stored.Checkpoint()).review
-    outcome = job.loader.outcomes.get(task.task_id)
-    if review and review.verdict:
-        verb, words = _findings(review.verdict)
-        # A verdict has no time of its own. It is saved before a person is asked, and before the merge.
-        question_times = (
-            instant_us(question.asked_at) for question in questions if question.task_id == task.task_id
-        )
-        at = min([job.maker.progress[task.row.serial].saved_at or task.row.updated_at, *question_times])
-        yield at, task.task_id, verb, review.reviewer, words
-    if isinstance(outcome, stored.Landed):
-        words = f"Commit `{outcome.landed[:12]}` in `{outcome.into}`"
-        yield task.row.updated_at, task.task_id, "landed", None, words
-    if task.state == "cancelled":
-        yield task.row.updated_at, task.task_id, "cancelled", None, task.row.cancel_reason or ""
+def _reviews(job: Job, loaded: Loaded, questions: list[Question]) -> Iterator[_Said]:
+    """Yield a reviewer agent's findings in each round."""
+    rounds = {each.number + 1: each for each in job.maker.rounds(loaded)}
+    progress = job.maker.progress.get(loaded.row.serial)
+    asked = [question.asked_at for question in questions if question.task_id in loaded.task_ids]
+    for landing in job.maker.landings_of_part(loaded):
+        if not (landing.review and landing.review.verdict):
+            continue
+        # A verdict has no time of its own. It is saved before a person is asked, and before the round ends.
+        record = rounds.get(landing.number)
+        began_at = (record and record.submitted_at) or ""
+        saved_at = rfc3339((progress and progress.saved_at) or loaded.row.updated_at)
+        at = min([(record and record.ended_at) or saved_at, *(time for time in asked if time >= began_at)])
+        verb, words = _findings(landing.review.verdict)
+        yield instant_us(at), loaded.row.task_id, verb, landing.review.reviewer, words
+
+
+def _ending(loaded: Loaded) -> Iterator[_Said]:
+    """Yield a landing or a cancellation. A review already shows a rejection."""
+    row = loaded.row
+    if landed := loaded.change.landed:
+        yield row.updated_at, row.task_id, "landed", None, f"Commit `{landed.landed[:12]}` in `{landed.into}`"
+    elif row.state == CANCELLED and loaded.change.ending is not Ending.REJECTED:
+        yield row.updated_at, row.task_id, "cancelled", None, row.cancel_reason or ""
 
 
 def _findings(verdict: Verdict) -> tuple[str, str]:

@@ -1,8 +1,7 @@
-"""Present a *job*, the tasks that a lead agent has delegated, as a tree.
+"""Present a *job*, such as the tasks that a lead agent has delegated, as a tree.
 
-One delegated change takes several stored tasks: a *round* for each pass of an agent, and a *landing* that
-reviews and merges its branch. A `Chain` holds all tasks of one change, and a `Card` summarizes it as on the
-team board. The tree has one node per card. A *part* is a task that was delegated for another task.
+The tree has one node for each `Card`, which summarizes a change or another task as on the team board. A
+*part* is a task that was delegated for another task.
 
 Why: docs/decisions/web-ui.md#a-job-is-a-workflow
 """
@@ -17,11 +16,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from tessera.access.grants import Caller
-from tessera.changes import names, stored
-from tessera.changes.cards import Card, CardMaker
-from tessera.changes.chains import Chain
-from tessera.changes.loading import CardTask, Loader, Positions, coding_queues
-from tessera.changes.names import with_landings
+from tessera.changes.cards import Card, CardMaker, Landing, is_only_answer
+from tessera.changes.change import Phase
+from tessera.changes.loading import Loaded, Loader, Positions
 from tessera.changes.state import Need, Stage
 from tessera.core.redaction import redact
 from tessera.core.task_addresses import (
@@ -41,7 +38,7 @@ from tessera.storage.port import Transaction
 UNFINISHED: Final = ("needs-you", "working", "in-review", "checking", "blocked", "queued")
 # In the order in which tasks are chosen for a short list.
 STAGES: Final = (
-    "needs-you", "failed", *UNFINISHED[1:], "submitted", "returned", "landed", "unchanged", "done",
+    "needs-you", "failed", *UNFINISHED[1:], "returned", "landed", "unchanged", "done",
     "rejected", "cancelled",
 )  # fmt: skip
 _JOINED_NAME: Final = re.compile(r"[^.@]+\.[^@]+-([a-z]+-\d+)")  # such as laptop.api-claude-1
@@ -56,24 +53,23 @@ class Job:
         self.loader = Loader(tx, caller, {member.queue for member in flow.members})
         self.loader.add(tasks.numbered(tx, {member.serial for member in flow.members}).values())
         positions = Positions(self.loader)
-        chain_of = {task.task_id: chain for chain in positions.chains for task in chain.tasks}
-        # The oldest member of each chain stands for it. Reversed, so that it overwrites the later ones.
-        first_members = {id(chain_of.get(member.task_id)): member for member in reversed(flow.members)}
-        self.chains = {
-            first: chain_of[first.task_id] for first in first_members.values() if first.task_id in chain_of
+        change_of = {
+            serial: each for each in positions.changes for part in each.parts for serial in part.serials
         }
-        self.maker = CardMaker(self.loader, positions, [*self.chains.values()])
-        cards = self.maker.cards([(chain, positions.of(chain)) for chain in self.chains.values()])
-        self.cards = dict(zip(self.chains, cards, strict=True))
-        coding_queue_names = with_landings({row.name for row in tx.all("all_queues")})
-        self._unreadable = {*coding_queue_names} - {
-            *coding_queues(tx, caller)
-        }  # the key cannot read their landings
-        senders = [value_of(task.row.labels, SENDER) for _, task in sorted(self.loader.tasks.items())]
+        # The oldest member of each change stands for it. Reversed, so that it overwrites the later ones.
+        members = [member for member in reversed(flow.members) if member.serial in change_of]
+        first_members = {change_of[member.serial]: member for member in members}
+        self.changes = {member: each for each, member in first_members.items()}
+        self.maker = CardMaker(self.loader, positions, [*self.changes.values()])
+        cards = self.maker.cards([(each, positions.of(each)) for each in self.changes.values()])
+        self.cards = dict(zip(self.changes, cards, strict=True))
+        senders = [value_of(row.labels, SENDER) for _, row in sorted(self.loader.rows.items())]
         self.lead = next(filter(None, senders), "")
         names = {*filter(None, senders), *(card.worker for card in cards)}
         self._namesakes = Counter(match[1] for name in names if (match := _JOINED_NAME.fullmatch(name)))
-        self._queues = {task.task_id: task.queue for task in self.loader.tasks.values()}
+        self._queues = {
+            task_id: each.queue for each in self.loader.by_serial.values() for task_id in each.task_ids
+        }
 
     def short_name(self, name: str | None, task_id: str = "") -> str:
         """Return an agent's name without its machine and directory, unless that would be ambiguous."""
@@ -92,7 +88,7 @@ class Job:
         """
         start = self._flow.start
         roots = [member for member in self._flow.members if member.parent is None]
-        nodes = {member: self._node(member) for member in _outline(roots) if member in self.chains}
+        nodes = {member: self._node(member) for member in _outline(roots) if member in self.changes}
         ranked = sorted(
             (member for member in nodes if stage in (None, nodes[member].stage)),
             key=lambda each: (focus and start not in (each, each.parent), *urgency(nodes[each])),
@@ -106,12 +102,12 @@ class Job:
             title=first.title if first else start.kind,
             lead=self.short_name(self.lead),
             created_at=rfc3339(min(member.first_created_at for member in self._flow.members)),
-            updated_at=rfc3339(max(task.row.updated_at for task in self.loader.tasks.values())),
+            updated_at=rfc3339(max(member.updated_at for member in self._flow.members)),
             counts={name: counts[name] for name in STAGES if name in counts},
             is_finished=counts.keys().isdisjoint(UNFINISHED),
             cost_usd=self._cost_usd(nodes.values()),
             unmeasured=sum(node.is_unmeasured for node in nodes.values()),
-            is_truncated=self._flow.is_truncated or self._flow.has_hidden or "submitted" in counts,
+            is_truncated=self._flow.is_truncated or self._flow.has_hidden,
             tasks=[node for member, node in nodes.items() if member in listed],
             needs={need.value: needs[need] for need in Need if need in needs},
         )
@@ -122,47 +118,53 @@ class Job:
         is_recorded = discarded or any(node.cost_usd is not None for node in nodes)
         return self.maker.cost_usd + discarded if is_recorded else None
 
+    def id_of(self, member: Member) -> str:
+        """Return the id under which a task is listed. A change keeps its id through its retries."""
+        loaded = self.changes.get(member)
+        return loaded.change.change_id if loaded and loaded.is_coding else member.task_id
+
+    def current_landing(self, loaded: Loaded) -> Landing | None:
+        """Return the checks and the review of a change's newest round, if that has reached them."""
+        return self.maker.landings(loaded)[-1] if loaded.change.phase is Phase.LANDING else None
+
     def _node(self, member: Member) -> TeamTask:
-        chain = self.chains[member]
+        loaded = self.changes[member]
+        change = loaded.change
         card = self.cards[member]
         question = card.position.state.question
-        outcomes = [self.loader.outcomes.get(each.task_id) for each in chain.landings]
-        landed = [each.outcome for each in chain.landed_rounds]
-        recipient = value_of(chain.tasks[-1].row.labels, RECIPIENT) or ""
+        landed = change.landed
+        recipient = change.author or value_of(loaded.row.labels, RECIPIENT) or ""
+        asker = question.asked_by if question and change.phase is Phase.WORKING else ""
         node = TeamTask(
-            task_id=member.task_id,
-            parent_id=member.parent.task_id if member.parent else None,
+            task_id=self.id_of(member),
+            parent_id=self.id_of(member.parent) if member.parent else None,
             depth=len(member.ancestors),
             title=card.title,
-            stage=self._stage(chain, card),
+            stage="done" if is_only_answer(loaded) else card.position.stage.value,
             note=redact(self._note(member, card)),
-            agent=self.short_name(card.worker)
-            or self.short_name(question.asked_by if question else "", card.last_id),
+            agent=self.short_name(card.worker) or self.short_name(asker, card.last_id),
             recipient=self.short_name(recipient.removeprefix(WORKTREE_PREFIX).partition("@")[0]),
             question=question,
-            review=self._review(chain),
-            commits=[each.landed for each in landed],
-            branch=landed[-1].into if landed and not landed[-1].pushed_to else "",
-            has_diff=any(not isinstance(each, stored.Accepted) for each in outcomes),
-            cost_usd=card.cost_usd if self.maker.has_prices(chain) else None,
+            review=self._review(loaded),
+            commits=[landed.landed] if landed else [],
+            branch=landed.into if landed and not landed.pushed_to else "",
+            has_diff=bool(landed or change.unlanded_work),
+            cost_usd=card.cost_usd if self.maker.has_prices(loaded) else None,
             is_unmeasured=card.is_unmeasured,
             need=str(card.position.state.need or ""),
         )
-        return self._with_attempt(node, chain)
+        return self._with_attempt(node, loaded)
 
-    def _with_attempt(self, node: TeamTask, chain: Chain[CardTask]) -> TeamTask:
+    def _with_attempt(self, node: TeamTask, loaded: Loaded) -> TeamTask:
         """Add what the user compares, if a task is a competing attempt. Only its newest round counts."""
-        group = names.attempt_group(chain.tasks[0].task_id)
-        review = self.maker.checkpoints.get(chain.last.row.serial, stored.Checkpoint()).review
-        if not (group and review):
-            return replace(node, attempt_of=group)
-        summary = redact(review.summary)
-        return replace(node, attempt_of=group, summary=summary, check=review.check, size=review.diff.size)
-
-    def _stage(self, chain: Chain[CardTask], card: Card) -> str:
-        if chain.is_only_answer:
-            return "submitted" if card.queue in self._unreadable else "done"
-        return card.position.stage.value
+        attempts = loaded.change.assignment.merge.attempts
+        if loaded.change.change_id not in attempts:
+            return node
+        node = replace(node, attempt_of=attempts[0])
+        landing = self.current_landing(loaded)
+        if landing is None or (review := landing.review) is None:
+            return node
+        return replace(node, summary=redact(review.summary), check=review.check, size=review.diff.size)
 
     def _note(self, member: Member, card: Card) -> str:
         if card.waits_for:
@@ -173,9 +175,9 @@ class Job:
             return f"Waits for {pending:,} of {len(parts):,} delegated parts"
         return card.position.note
 
-    def _review(self, chain: Chain[CardTask]) -> str:
-        for landing in reversed(chain.landings):
-            review = self.maker.checkpoints.get(landing.row.serial, stored.Checkpoint()).review
+    def _review(self, loaded: Loaded) -> str:
+        for landing in reversed(self.maker.landings(loaded)):
+            review = landing.review
             if review and review.approvers:
                 names = (name.removesuffix(", reviewer agent") for name in review.approvers)
                 return f"{' and '.join(names)} approved"

@@ -2,17 +2,21 @@
 
 A job is the tree of tasks that a lead (the agent that the user talks to) has delegated in one conversation or
 for one task. Their `ORIGIN` label identifies that conversation or task, and their `DEPTH` label is 1 if the
-lead delegated them itself.
+lead delegated them itself. The tasks of a plan's run have these labels too. Any other change forms a job with
+the tasks that are linked to it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from collections.abc import Collection, Iterator
 from itertools import islice
 from typing import Final
 
+from tessera.access import grants
 from tessera.access.grants import Caller
+from tessera.changes import reading
 from tessera.core.canonical_json import json_text
+from tessera.core.limits import INTEGER_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.task_addresses import DEPTH, ORIGIN
@@ -20,6 +24,7 @@ from tessera.core.text.label_text import value_of
 from tessera.monitoring.workflows.members import Workflow, workflow
 from tessera.monitoring.workflows.models import ListTeamJobs, TeamJobs
 from tessera.queue.models import TaskRef
+from tessera.queue.rows import TaskRow
 from tessera.queue.state import label_index, tasks
 from tessera.storage.port import Transaction
 
@@ -31,7 +36,8 @@ SKIPPED_MAX: Final = 100  # jobs that are read, only to find that they belong to
 def team_jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListTeamJobs) -> TeamJobs:
     """List the latest jobs, or the job of one task, in the queues that the caller can read.
 
-    A job is a tree of the tasks that a lead has delegated. An API key that belongs to a workspace gets none.
+    The list has the jobs of leads and of plans. Every change belongs to a job, which is found by its id. An
+    API key that belongs to a workspace gets none.
     """
     if request.task_id:
         flows = [workflow(tx, runtime, caller, TaskRef(request.task_id))]
@@ -51,29 +57,39 @@ def latest(
     caller: Caller,
     before: int | None = None,
     searches: int = 1,
-    omitted: Container[str | None] = (),
+    omitted: Collection[str] = (),
+    *,
+    has_lone_changes: bool = False,
 ) -> Iterator[tuple[int, Workflow | None]]:
     """Yield the jobs, newest first, each with the serial of the newest task that its lead has delegated.
 
     To continue after a job, pass its serial as `before`. If the `searches` end before the tasks do, the last
-    item has the serial from which to continue, and no job. Jobs with an origin in `omitted` are left out.
+    item has the serial from which to continue, and no job. Jobs with an origin or a task in `omitted` are
+    left out. Changes without an origin count only with `has_lone_changes`.
     """
     filters = dict(queues=tasks.queue_filter(tx, caller, None), kind=None, effect=None)
     filters["states"] = json_text(list(range(len(STATES))))
-    seen_origins: set[str | None] = {None}
+    seen: set[str] = set()
+    coding_queues = _coding_queues(tx, caller) if has_lone_changes else []
     start = before
     skipped = 0
     for _ in range(searches):
         rows = label_index.candidates(tx, [f"{DEPTH}=1"], filters, before, SEARCHED_MAX, oldest_first=False)
+        if coding_queues:
+            rows = _with_changes(tx, rows, {**filters, "queues": json_text(coding_queues)}, before)
         for row in rows:
             before = row.serial
-            if (origin := value_of(row.labels, ORIGIN)) in seen_origins or origin in omitted:
+            name = value_of(row.labels, ORIGIN) or (row.task_id if has_lone_changes else None)
+            if name is None or name in seen or name in omitted:
                 continue
             flow = workflow(tx, runtime, caller, TaskRef(row.task_id))
-            seen_origins.update([origin], (member.origin for member in flow.members))
-            newest = max((member.serial for member in flow.members if member.is_from_lead), default=0)
-            is_omitted = any(member.origin in omitted for member in flow.members)
-            if flow.is_job and not is_omitted and (start is None or newest < start):
+            names = flow.names
+            seen.update([name], names)
+            firsts = (
+                each for each in flow.members if each.is_from_lead or (has_lone_changes and each.is_change)
+            )
+            newest = max((member.serial for member in firsts), default=0)
+            if flow.is_job and names.isdisjoint(omitted) and (start is None or newest < start):
                 yield row.serial, flow
             elif (skipped := skipped + 1) >= SKIPPED_MAX:
                 yield row.serial, None
@@ -81,3 +97,19 @@ def latest(
         if len(rows) < SEARCHED_MAX:
             return
     yield before or 0, None
+
+
+def _coding_queues(tx: Transaction, caller: Caller) -> list[int]:
+    readable = {row.queue for row in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, row.name)}
+    return sorted(readable & reading.coding_queues(tx))
+
+
+def _with_changes(
+    tx: Transaction, rows: list[TaskRow], filters: dict[str, object], before: int | None
+) -> list[TaskRow]:
+    """Merge a page of delegated tasks with a page of the coding queues' tasks, newest first."""
+    page = tx.all(
+        "latest_tasks_of", before=before or INTEGER_MAX, limit=SEARCHED_MAX, awake_at=None, **filters
+    )
+    merged = {row.serial: row for row in (*rows, *page)}
+    return [merged[serial] for serial in sorted(merged, reverse=True)[:SEARCHED_MAX]]

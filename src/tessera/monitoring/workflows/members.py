@@ -20,7 +20,8 @@ from msgspec import Struct
 
 from tessera.access import grants
 from tessera.access.grants import Caller
-from tessera.changes.names import original_id
+from tessera.changes import reading
+from tessera.changes.names import JOIN_KIND
 from tessera.core.canonical_json import json_text
 from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, READY, STATES, WAITING
@@ -71,6 +72,7 @@ class Member(Struct, eq=False):
     queue: int = 0
     origin: str | None = None  # set if an agent has delegated it
     is_from_lead: bool = False  # that agent was not itself working on a delegated task
+    is_change: bool = False
 
     @property
     def ancestors(self) -> list[Member]:
@@ -96,7 +98,13 @@ class Workflow(Struct, frozen=True):
     cost_usd: float
     is_truncated: bool
     has_hidden: bool  # some linked tasks are in queues that the caller cannot see
-    is_job: bool  # it has delegated tasks, and the caller may read their inputs
+    is_job: bool  # it has delegated tasks or changes, and the caller may read their inputs
+
+    @property
+    def names(self) -> set[str]:
+        """The origins and task ids by which a list recognizes that it already has this workflow."""
+        names = (name for each in self.members for name in (each.origin, each.task_id, *each.replaced))
+        return set(filter(None, names))
 
 
 def state_of(row: MemberRow | TaskRow) -> str:
@@ -125,7 +133,8 @@ def by_urgency(members: Iterable[Member]) -> list[Member]:
 def workflow(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> Workflow:
     """Return the workflow that a task belongs to."""
     task = tasks.readable_task(tx, caller, request.task_id)
-    starts = [task.serial, *_delegated_original(tx, task)]
+    found = reading.changes_of(tx, [task]).get(task.serial)
+    starts = list(dict.fromkeys([task.serial, *(found.serials if found else ())]))
     linked = _linked_rows(tx, starts, MEMBERS_MAX + 1)
     visible_queues = {
         row.queue for row in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, row.name)
@@ -146,17 +155,10 @@ def workflow(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef
         cost_usd=sum(row.cost_usd or 0.0 for row in rows),
         is_truncated=len(linked) > MEMBERS_MAX or len(links) > LINKS_MAX,
         has_hidden=bool(hidden_queues),
-        is_job=any(row.origin for row in rows)
+        is_job=any(member.origin or member.is_change for member in by_serial.values())
         and caller.workspace_id is None
         and all(caller.kinds is None or row.kind in caller.kinds for row in rows),
     )
-
-
-def _delegated_original(tx: Transaction, task: TaskRow) -> list[int]:
-    """Return the serial of the delegated task that a later round or a landing continues, if any."""
-    first_round_id = original_id(task.task_id)
-    rows = tasks.tasks_by_id(tx, [first_round_id]).values() if first_round_id != task.task_id else ()
-    return [row.serial for row in rows if ORIGIN in (row.labels or "")]
 
 
 def _connected(starts: list[int], rows: list[MemberRow], links: Sequence[Link]) -> list[MemberRow]:
@@ -188,6 +190,7 @@ def _merge_requeues(tx: Transaction, rows: Sequence[MemberRow]) -> dict[int, Mem
     A requeued task and its replacements share one `Member`, which has their combined cost.
     """
     waiting = reasons_of_delayed(tx, (row.serial for row in rows if row.state == READY))
+    coding_queues = reading.coding_queues(tx)
     by_serial = {
         row.serial: Member(
             row.serial,
@@ -204,6 +207,8 @@ def _merge_requeues(tx: Transaction, rows: Sequence[MemberRow]) -> dict[int, Mem
             queue=row.queue,
             origin=row.origin,
             is_from_lead=bool(row.origin) and value_of(row.labels, DEPTH) == "1",
+            is_change=row.kind in reading.WORKFLOW_KINDS
+            or (row.queue in coding_queues and row.kind != JOIN_KIND),
         )
         for row in rows
     }

@@ -1,6 +1,7 @@
 """Request and response models for the jobs of a team.
 
-A job is the tree of tasks that a lead (the agent that the user talks to) has delegated.
+A job is the tree of tasks that a lead (the agent that the user talks to) has delegated, or the tasks of a
+plan's run. Any other change forms a job with the tasks that are linked to it.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ class ListTeamJobs(Model, frozen=True):
     """A request for the job that a task belongs to, or for the latest jobs."""
 
     task_id: KnownId | None = None
-    """Any task of the job. Default: list the five latest jobs."""
+    """Any task of the job. Default: list the five latest jobs of leads and plans."""
     limit: Limit = limits.PAGE_DEFAULT
     """The most tasks to list for each job, besides those above them. The most urgent ones are chosen."""
 
@@ -29,8 +30,7 @@ class TeamTask(Answer, frozen=True):
     """The number of tasks above it."""
     title: str
     stage: str
-    """A column of the team board, `done` if nothing had to land, or `submitted` if the API key cannot read
-    what became of the work."""
+    """A column of the team board, or `done` if nothing had to land."""
     note: str
     """What the task is doing or waits for, or why it has failed."""
     agent: str
@@ -69,7 +69,7 @@ class TeamJob(Answer, frozen=True):
     """The job's first task."""
     title: str
     lead: str
-    """The short name of the agent that delegated first."""
+    """The short name of the agent that delegated first. Empty if no agent has."""
     created_at: str
     updated_at: str
     counts: dict[str, int]

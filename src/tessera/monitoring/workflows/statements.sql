@@ -88,8 +88,8 @@ from (select result from results where serial in integers(:serials) order by res
 
 -- name: tasks_that_may_need_user
 -- row: Scalar
--- List the serials of tasks that may need the user. Each of three sources gives up to `limit`: the tasks with an open question,
--- the unresolved dead ones, and the unfinished tasks of the queues `landings`. Only those in the queues `teams`, or with one of
+-- List the serials of tasks that may need the user. Each of two sources gives up to `limit`: the tasks with an open question,
+-- and the unresolved dead ones. Only those in the queues `teams`, or with one of
 -- the `labels`, are listed. All lists are JSON arrays.
 select serial as value from (
   select q.serial from questions q cross join tasks t on t.serial = q.serial
@@ -103,7 +103,4 @@ union select serial from (
     where a.queue in integers(:queues)
   ) f cross join tasks t on t.serial = f.serial
   where t.cancel_reason is null and not exists (select 1 from tasks r where r.requeued_from = t.serial and r.state <> 5)
-  order by t.serial limit :limit) dead
-union select serial from (
-  select t.serial from lanes a cross join tasks t on t.lane = a.lane and t.state in (0, 1) where a.queue in integers(:landings)
-  order by t.serial limit :limit) landing;
+  order by t.serial limit :limit) dead;

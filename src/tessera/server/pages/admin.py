@@ -10,7 +10,8 @@ from typing import Final
 
 from tessera import models
 from tessera.access.models import KeyRef
-from tessera.changes.steering import is_coding_task
+from tessera.changes import cancelling
+from tessera.changes.lookups import find_change
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidState
 from tessera.core.models import ListNames
@@ -31,7 +32,7 @@ class Admin(RetryHandlers):
         """Add a note for the task's next worker. A coding agent receives it as a message."""
         task_id = request.task_id()
         fields = {"text": request.required_text("text"), "task_id": task_id, "worker": request.user_name}
-        if await with_store(self._actions, request, lambda store, _: is_coding_task(store, task_id)):
+        if await with_store(self._actions, request, lambda store, _: find_change(store, task_id)):
             fields["kind"] = "message"
         await self._actions.write(request, "note", models.convert(fields, models.AddNote))
         return done(request, path_of("admin", "tasks", task_id), "Note added.")
@@ -55,7 +56,9 @@ class Admin(RetryHandlers):
     async def cancel(self, request: PageRequest) -> Response:
         """Cancel a task and its unfinished descendants."""
         params = Cancel(task_id=request.task_id(), reason=request.cancel_reason())
-        await self._actions.write(request, "cancel", params)
+        await with_store(
+            self._actions, request, lambda store, _: cancelling.cancel(store, params.task_id, params.reason)
+        )
         page = path_of("admin", "tasks", params.task_id)
         return done(request, page, "Cancelled the task and its unfinished subtasks.")
 

@@ -18,7 +18,7 @@ from tessera.access import grants
 from tessera.access.guard import Guarded
 from tessera.changes.cards import Card, awaiting_approval
 from tessera.changes.destinations import Destinations, destinations
-from tessera.changes.names import LANDING_QUEUE_SUFFIX, author_name, with_landings
+from tessera.changes.names import author_name
 from tessera.core.documents.decoding_errors import nearest
 from tessera.core.errors import NotFound, TesseraError
 from tessera.core.limits import PARKED_SHOWN_MAX, SECOND_US
@@ -211,9 +211,9 @@ class AttentionCache:
                 workers=workers,
             ),
         )
-        teams = tuple(with_landings(visible_queues))
-        landings = (health.queues[name + LANDING_QUEUE_SUFFIX] for name in teams)
-        is_landing = any(queue.ready or queue.leased for queue in landings)
+        teams = tuple(
+            sorted(queue.name for queue in queues if queue.coding_agents and queue.name in visible_queues)
+        )
         return Attention(
             **asdict(report),
             failures=failures.failures,
@@ -231,7 +231,7 @@ class AttentionCache:
             destinations=await self._actions.read(request, DESTINATIONS, None),
             as_of=failures.as_of,
             teams=teams,
-            pull_requests=await self._actions.read(request, _PULL_REQUESTS, None) if is_landing else (),
+            pull_requests=await self._actions.read(request, _PULL_REQUESTS, None) if teams else (),
             stalls=stalls,
         )
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from tessera import models
 from tessera.access.guard import Guarded
-from tessera.changes.names import original_id, worker_titles
+from tessera.changes.names import worker_titles
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import JOBS_SCANNED_MAX, SECOND_US
 from tessera.monitoring.statistics.models import Statistics
@@ -118,7 +118,6 @@ class CostsPage(Handlers):
                 [entry.name for entry in groups["worker"].series],
                 (entry.name for entry in groups["queue"].series),
             ),
-            original_id=original_id,
             runs=await self._actions.read(
                 request, _RUNS, (period.since * SECOND_US, period.until * SECOND_US)
             ),
@@ -165,17 +164,13 @@ def charts(found: Statistics, period: Period, view: Mapping[str, str], palette: 
     return [chart(name, found, failures if name == "failures" else rows, split) for name in names]
 
 
-def overview_charts(found: Statistics, period: Period, *, has_team: bool) -> list[Chart]:
-    """Return charts of done tasks and of failed attempts. Each has its own scale.
-
-    The statistics count each of a team's helper tasks, whereas the overview's totals count a change once.
-    """
-    done = "Done, with landings and rework" if has_team else "Done"
+def overview_charts(found: Statistics, period: Period) -> list[Chart]:
+    """Return charts of done tasks and of failed attempts. Each has its own scale."""
     rows = buckets(found, period, partial(_interval_link, period, {}, None))
     caption = f"per {bucket_name(period.bucket)}, {period.label}"
     return [
         replace(chart(name, found, rows), title=title, caption=caption)
-        for name, title in (("throughput", done), ("failures", "Failed attempts"))
+        for name, title in (("throughput", "Done"), ("failures", "Failed attempts"))
     ]
 
 

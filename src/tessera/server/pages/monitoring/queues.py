@@ -1,13 +1,11 @@
 """The pages that show queues: the overview, the table at `/admin/queues`, and the page for each queue.
 
-A *team* is a queue of coding agents' tasks. It has helper queues, for example for the *landings* (the tasks
-that merge the agents' branches), which the overview leaves out of its counts. A *dead* task has failed
-permanently.
+A *team* is a queue of coding agents' tasks. It has helper queues, for example for a workflow's checks, which
+the overview leaves out of its counts. A *dead* task has failed permanently.
 """
 
 from __future__ import annotations
 
-from collections import Counter
 from typing import Final
 
 from tessera import models
@@ -72,10 +70,8 @@ class Overview(Handlers):
             if task.queue not in polling
         ]
         board = await team_board.summary(self._actions, request) if attention.teams else None
-        # A team counts as the user's tasks, without their landings and rework tasks.
-        team_counts = board.states if board and board.is_complete else Counter[str]()
-        hidden = helper_queues(attention.teams) | set(attention.teams if team_counts else ())
-        other_counts = totals_by_state(
+        hidden = helper_queues(attention.teams)
+        sums = totals_by_state(
             {name: health for name, health in attention.health.queues.items() if name not in hidden}
         )
         asking_task_ids = [task.task_id for task in attention.questions.tasks]
@@ -83,15 +79,14 @@ class Overview(Handlers):
         return await self._attention.page(
             request,
             "overview.html",
-            sums={state: count + team_counts[state] for state, count in other_counts.items()},
-            plain=other_counts,
+            sums=sums,
             labels=await self._actions.read(request, LABELS, asking_task_ids),
             causes=await self._actions.read(request, ROOT_CAUSES, attention.failures),
             key_remedy=REMEDY,
             team=board,
             jobs=await self._actions.read(request, JOBS, FIRST_JOBS),
             statistics=statistics,
-            charts=overview_charts(statistics, period, has_team=bool(attention.teams)),
+            charts=overview_charts(statistics, period),
             today=stamp(period.now)[:10],
             spent_today=sum(statistics.total.cost_usd[-hours_today:]),
             unpriced_today=sum(statistics.total.unpriced[-hours_today:]),

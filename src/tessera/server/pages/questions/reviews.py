@@ -3,7 +3,7 @@
 The page needs no JavaScript. Each line number in the diff is a submit button. Clicking it reloads the page
 with a comment box on that line, and keeps everything entered so far.
 
-A review is requested as a question by a *landing*: the task that checks and merges an agent's branch. The
+A review is requested as a question by the merge worker, which checks and merges an agent's branch. The
 diff is in that task's checkpoint, and `diff_views.py` completes a large one from git.
 """
 
@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 from urllib.parse import urlencode
@@ -31,18 +30,14 @@ from tessera.changes.reviews.verdicts import (
     Review,
     Verdict,
 )
-from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
-from tessera.core.limits import PAGE_MAX
-from tessera.core.task_addresses import ORIGIN
+from tessera.core.errors import InvalidRequest, InvalidState
 from tessera.server.http.responses import Response
 from tessera.server.pages import diff_views
 from tessera.server.pages.handlers import Handlers
-from tessera.server.pages.monitoring.attention import LABELS
 from tessera.server.pages.page_request import PageActions, PageRequest, check_query, done
 from tessera.server.pages.rendering import path_of
 
 _PLACE: Final = re.compile(r"at\.([0-9]{1,6})\.(-?[0-9]{1,9})")  # a file's index, and a line
-_LANDINGS: Final = ".landing"  # ends the name of a queue of landings
 _Place = tuple[str, int]  # a file's path, and a line as in `Comment`
 
 
@@ -183,7 +178,6 @@ class ReviewPage(Handlers):
             query=urlencode(request.fields),
         )
         task_id = review.authors[0]
-        is_job = ORIGIN in ((await self._actions.read(request, LABELS, [task_id])).get(task_id) or {})
         return await self._attention.page(
             request,
             "review.html",
@@ -196,8 +190,7 @@ class ReviewPage(Handlers):
             own=own,
             is_open=is_open,
             entered="" if request.form_value("decision") == REJECT else request.form_text("comment"),
-            job_noun="job" if is_job else "task",
-            job_path=path_of("admin", "tasks", task_id, *(["workflow"] if is_job else [])),
+            job_path=path_of("admin", "tasks", task_id, "workflow"),
         )
 
 
@@ -207,24 +200,12 @@ def path_for(question: models.Question) -> str | None:
 
 
 async def path_for_task(actions: PageActions, request: PageRequest, task: models.TaskView) -> str | None:
-    """Return the URL path of the pending code review of a task's branch, or None.
-
-    `task` may be the task that produced the branch, or the task that merges it.
-    """
-    if task.queue.endswith(_LANDINGS):
-        params = models.ListQuestions(task_id=task.task_id, open=True)
-    elif task.state == "done":
-        params = models.ListQuestions(queue=task.queue + _LANDINGS, open=True, limit=PAGE_MAX)
-    else:
+    """Return the URL path of the pending code review of a task's branch, or None."""
+    if task.state != "waiting":
         return None
-    with suppress(Forbidden, NotFound):  # the queue has no landings that this key can read
-        page: models.Questions = await actions.read(request, "questions", params)
-        for question in page.questions:
-            ids = (question.task_id, question.task_id.removeprefix("land:"))
-            is_about_task = task.task_id in (*ids, questions.task_of(question.purpose, question.subject))
-            if is_about_task and (path := path_for(question)):
-                return path
-    return None
+    params = models.ListQuestions(task_id=task.task_id, open=True)
+    page: models.Questions = await actions.read(request, "questions", params)
+    return next(filter(None, map(path_for, page.questions)), None)
 
 
 def _drafts(request: PageRequest, paths: list[str]) -> dict[_Place, str]:

@@ -1,8 +1,7 @@
 """A task's page, with its outcome, input, timeline, related tasks and notes, and the pages of its steps.
 
 A *step* is a recorded call in a durable task. A retry is stored as a new task, the *successor*. A *change* is
-a coding task with what follows it: further *rounds* of an agent's work, and the *landing* that merges its
-branch. A *doubt* warns that a resumed task might behave differently.
+a coding task. A *doubt* warns that a resumed task might behave differently.
 """
 
 from __future__ import annotations
@@ -16,9 +15,8 @@ from msgspec.json import decode
 
 from tessera import models
 from tessera.access.guard import Guarded
-from tessera.changes.names import LANDING_QUEUE_SUFFIX, original_id
 from tessera.changes.transcripts import Recent
-from tessera.changes.work import work_in
+from tessera.changes.work import Work, work_in
 from tessera.core import text_tasks
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.limits import MESSAGES_PER_PAGE_MAX, NOTES_SHOWN_MAX
@@ -38,14 +36,13 @@ from tessera.queue.models import TaskRef
 from tessera.server.http.responses import Response
 from tessera.server.pages import diff_views
 from tessera.server.pages.handlers import Handlers
-from tessera.server.pages.monitoring.attention import LABELS
 from tessera.server.pages.page_request import PageRequest, check_query, query_number, with_store
 from tessera.server.pages.questions import reviews
 from tessera.server.pages.rendering import path_of
 from tessera.server.pages.stored_data import FILES_NAMED
 from tessera.server.pages.task_pages import timeline
 from tessera.server.pages.task_pages.team_board import change_states
-from tessera.server.pages.task_pages.transcripts import RECENT, by_attempt
+from tessera.server.pages.task_pages.transcripts import RECENT, by_attempt, heading_of
 from tessera.server.pages.task_pages.workflow import DETAILS, WORKFLOW, head_of
 
 _STORY = Guarded(dashboard_queries.story, None)
@@ -88,15 +85,11 @@ class TaskPage(Handlers):
         agents = summary.agents
         latest_try = await self._latest_try(request, about_task.successor_id)
         current = latest_try["latest"] or task
-        # A change continues after its agent's task is done, so "done" would say too little.
-        is_change = (
-            current.state == "done" and current.queue.removesuffix(LANDING_QUEUE_SUFFIX) in summary.teams
-        )
-        changes = await change_states(self._actions, request, [current.task_id] if is_change else [])
-        # A round of rework repeats the input of the task that was delegated.
-        first_id = task.task_id if task.kind == LANDING_KIND else original_id(task.task_id)
+        change = recent[-1].change
+        heading = heading_of(recent[-1])
+        changes = await change_states(self._actions, request, [current.task_id] if change else [])
         answer = latest_try["latest_result"] or result
-        work = work_in(answer.output) if answer else None
+        work = (work_in(answer.output) if answer else None) or _unlanded_work(recent[-1])
         parks = {question.park for question in question_page.questions}
         return await self._attention.page(
             request,
@@ -110,7 +103,7 @@ class TaskPage(Handlers):
             work=work,
             diff_view=await diff_views.of_work(self._actions, request, work),
             words_field=text_tasks.WORDS if text_tasks.is_text(task.labels) else None,
-            sender=sender_of((await read(request, LABELS, [first_id])).get(first_id)),
+            sender=sender_of(task.labels),
             unhandled=await self._why_unhandled(request, task),
             is_whole=bool(request.fields.get("whole")),
             review_path=await reviews.path_for_task(self._actions, request, task),
@@ -125,14 +118,10 @@ class TaskPage(Handlers):
                 history,
                 earlier_errors,
                 lambda worker: agents.short_name(worker, task.task_id, task.queue),
+                heading,
             ),
             transcripts=[
-                (
-                    step,
-                    by_attempt(
-                        entry_of_step for entry_of_step in step.entries if entry_of_step.text != traceback
-                    ),
-                )
+                (step, by_attempt((entry for entry in step.entries if entry.text != traceback), heading))
                 for step in recent
             ],
             notes=notes.notes,
@@ -142,6 +131,7 @@ class TaskPage(Handlers):
             did=request.fields.get("did"),
             bulk_change=await self._changes.find(request, request.fields.get("change")),
             this=path_of("admin", "tasks", task.task_id),
+            coding=change,
             change_state=changes.get(current.task_id),
             **latest_try,
             **await self._messages(request),
@@ -224,6 +214,11 @@ class TaskPage(Handlers):
             "fold_path": timeline.fold_path,
             "details": await self._actions.read(request, DETAILS, AskDetails(named, timed=[])),
         }
+
+
+def _unlanded_work(step: Recent) -> Work | None:
+    """Return the agent's latest output, which is not the task's result until the change is delivered."""
+    return next(filter(None, (work_in(each.output) for each in reversed(step.rounds))), None)
 
 
 def _rerun_of(events: Sequence[models.Event]) -> str | None:

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from tessera import models
 from tessera.access.guard import Guarded
-from tessera.changes.names import LANDING_QUEUE_SUFFIX, original_id
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.states import STATES
@@ -135,23 +134,16 @@ class Tasks(RetryHandlers):
         if is_complete and not has_history:
             counts = dict.fromkeys(STATES, 0) | Counter(shown_states.values())
         teams = (await self._attention.summary(request)).teams
-        coding_queues = {name + suffix for name in teams for suffix in ("", LANDING_QUEUE_SUFFIX)}
-        done = [task.task_id for task in page.tasks if task.state == "done" and task.queue in teams]
+        current = [task.task_id for task in page.tasks if teams and not task.requeued_as]
         return await self._attention.page(
             request,
             "tasks.html",
             status,
             is_folded=is_folded,
-            has_team=query["queue"] in coding_queues if "queue" in query else bool(teams),
-            internal={
-                task.task_id: "landing" if task.queue.endswith(LANDING_QUEUE_SUFFIX) else "repair"
-                for task in page.tasks
-                if task.queue in coding_queues and original_id(task.task_id) != task.task_id
-            },
             found=page,
             details=details,
             shown_states=shown_states,
-            change_states=await change_states(self._actions, request, done),
+            change_states=await change_states(self._actions, request, current),
             searched=word_pattern(words),
             counts=counts,
             total=total,

@@ -3,9 +3,8 @@
 This module also has each task's detail page, and the actions that steer, redo, retry and cancel tasks.
 The page of a job uses the same actions.
 
-A card stands for a *change*: the user's task, any further rounds of an agent's work, and the *landings* that
-review and merge its branch. Together these tasks form a `chain`. A `verdict` here is what git shows of landed
-work, such as that it is missing from the branch. A *forge* is a host of pull requests, such as GitHub.
+A card stands for a *change*. A `verdict` here is what git shows of landed work, such as that it is missing
+from the branch. A *forge* is a host of pull requests, such as GitHub.
 """
 
 from __future__ import annotations
@@ -20,9 +19,8 @@ import msgspec
 from tessera import models
 from tessera.access import grants
 from tessera.access.guard import Guarded
-from tessera.changes import cards, problems, steering
+from tessera.changes import cancelling, cards, problems, steering
 from tessera.changes.acceptance import ACCEPT
-from tessera.changes.cancelling import Canceller
 from tessera.changes.cards import AskBoard, Board
 from tessera.changes.git_history import landed
 from tessera.changes.names import POLLING_QUEUE_SUFFIX
@@ -38,7 +36,7 @@ from tessera.server.pages.monitoring.attention import DESTINATIONS
 from tessera.server.pages.page_request import PageActions, PageRequest, check_query, done, with_store
 from tessera.server.pages.rendering import path_of
 from tessera.server.pages.task_pages.job_list import FIRST_JOBS, JOBS
-from tessera.server.pages.task_pages.transcripts import RECENT, by_attempt
+from tessera.server.pages.task_pages.transcripts import RECENT, by_attempt, heading_of
 
 COLUMN_CARDS_MAX: Final = 10
 PAGE_CARDS_MAX: Final = 100  # on the page of one stage
@@ -72,7 +70,7 @@ async def change_states(
     """Return the state of the change that each task belongs to, if any, checked against git."""
     changes = await actions.read(request, _CHANGES, task_ids) if task_ids else {}
     landings: dict[landed.TaskIds, Landed] = {
-        (chain.tasks[0].task_id,): chain.shown_landed for chain, _ in changes.values() if chain.shown_landed
+        tuple(each.task_ids): each.change.landed for each, _ in changes.values() if each.change.landed
     }
     verdicts = (
         await asyncio.to_thread(landed.in_own_branches, actions.git_for(request), landings)
@@ -80,8 +78,8 @@ async def change_states(
         else {}
     )
     states = {}
-    for task_id, (chain, position) in changes.items():
-        verdict = verdicts.get((chain.tasks[0].task_id,))
+    for task_id, (loaded, position) in changes.items():
+        verdict = verdicts.get(tuple(loaded.task_ids))
         stage = landed.shown_stage(position.stage, verdict)
         note = f"This work {verdict.detail}." if verdict and verdict.detail else position.note
         states[task_id] = ChangeState(stage, note, position.since)
@@ -146,14 +144,14 @@ class TeamPages(Handlers):
         ]
 
     async def card(self, request: PageRequest) -> Response:
-        """Show the detail page of a task on the board.
-
-        A follow-up task, such as merging an agent's branch, has no page of its own. A request for a follow-up
-        task gets the original task's page.
-        """
+        """Show the detail page of a change. The id of any of its tasks leads to it."""
         check_query(request.fields, *diff_views.QUERY)
         details: cards.Details = await self._actions.read(request, _DETAILS, TaskRef(request.task_id()))
-        recent = await self._actions.read(request, RECENT, TaskRef(task_id=details.card.task_id))
+        recent = [
+            step
+            for task_id in details.part_ids
+            for step in await self._actions.read(request, RECENT, TaskRef(task_id))
+        ]
         verdict = (await self._verdicts(request, [details.card])).get(details.card.task_id)
         notes = [
             note
@@ -170,16 +168,18 @@ class TeamPages(Handlers):
             stage=landed.shown_stage(details.card.position.stage, verdict),
             work=details.work,
             diff_view=await diff_views.of_work(self._actions, request, details.work),
-            transcripts=[(step, by_attempt(step.entries)) for step in recent],
+            transcripts=[(step, by_attempt(step.entries, heading_of(step))) for step in recent],
         )
 
     async def retry(self, request: PageRequest) -> Response:
-        """Retry a failed or cancelled task, or the merge of its branch. Its agent receives the form's advice.
+        """Retry a failed or cancelled task. Its agent receives the form's advice.
 
         Without advice, nothing happens if the task has already been retried.
         """
         card = await self._card(request)
         advice = request.form_text("text")
+        if card.is_dropped:
+            raise InvalidState("this attempt was dropped, because another one was picked")
         if not card.can_retry and advice:
             raise InvalidState("the task was already retried, so your advice was not sent")
         if not card.can_retry:
@@ -199,7 +199,7 @@ class TeamPages(Handlers):
         if card.can_cancel:
             reason = f"Cancelled on {'the page of its job' if 'job' in request.form else 'the team board'}"
             await with_store(
-                self._actions, request, lambda store, _: Canceller(store, reason).cancel(card.last_id)
+                self._actions, request, lambda store, _: cancelling.cancel(store, card.last_id, reason)
             )
         elif card.position.stage is Stage.FAILED:
             await with_store(self._actions, request, lambda store, _: store.dismiss_tasks([card.last_id]))
@@ -208,7 +208,7 @@ class TeamPages(Handlers):
         return self._done(request, card, "Task cancelled.")
 
     async def decide(self, decision: str, request: PageRequest) -> Response:
-        """Accept or refuse a task that changed nothing. The path names the landing that asked."""
+        """Accept or refuse a task that changed nothing. The path names the task that asked."""
         card = await self._card(request)
         ask = card.position.ask
         if not (ask and ask.is_acceptance and ask.task_id == request.task_id()):
@@ -224,7 +224,10 @@ class TeamPages(Handlers):
 
     async def redo(self, request: PageRequest) -> Response:
         """Have an agent do a finished task again, with a comment."""
-        card, _ = await self._steer(request, steering.redo)
+        card, task_id = await self._steer(request, steering.redo)
+        now: cards.Card = await self._actions.read(request, _CARD, TaskRef(task_id))
+        if now.task_id != card.task_id:
+            return self._done(request, now, "An agent will work on your comment in this follow-up.")
         return self._done(request, card, "An agent will redo the task with your comment.")
 
     async def _steer(

@@ -139,9 +139,16 @@ class Timeline:
 
 
 def of_task(
-    task_id: str, history: History, errors: Mapping[int, str], name_of: Callable[[str], str] = str
+    task_id: str,
+    history: History,
+    errors: Mapping[int, str],
+    name_of: Callable[[str], str] = str,
+    heading: Callable[[int], str] = lambda _: "",
 ) -> Timeline:
-    """Return a task's timeline. `errors` maps an attempt's fencing token to its error."""
+    """Return a task's timeline. `errors` maps an attempt's fencing token to its error.
+
+    `heading` names the phase that a change was in at a time.
+    """
     steps = [step for step in history.steps if step.kind == "step"]
     rows = []
     if inherited := [step for step in steps if step.is_inherited]:
@@ -170,7 +177,7 @@ def of_task(
         label = ""
         if phase.kind == "attempt":
             number += 1
-            label = "Continued" if has_waited else f"Attempt {number}"
+            label = heading(phase.start) or ("Continued" if has_waited else f"Attempt {number}")
             has_waited = phase.ended_by in _PAUSES
         if phase.kind == "queued" and phase.ended_by and phase.end - phase.start < SECOND_US:
             continue
