@@ -107,5 +107,5 @@ def test_the_form_refuses_a_branch_that_it_cannot_create(team, project):
         ({"queue": TEAM_QUEUE, "branch": "a b"}, "cannot be the name of a branch"),
         ({"queue": "jobs", "branch": "new"}, "applies only to a task in words for any agent of a team"),
     ):
-        assert problem in ui.post("/admin/add-task", text=WORDS, **fields).text
+        assert problem in ui.send("/admin/add-task", "/admin/add-task", 400, text=WORDS, **fields).text
     assert (project.branches(), project.store.code_changes().changes) == (["main", "release"], [])
