@@ -172,8 +172,7 @@ def test_a_secret_reaches_no_remote(
     objects = remote.git("cat-file", "--batch-all-objects", "--batch-check")
     assert project.git("hash-object", str(written(tmp_path, f"{TOKEN}\n"))) not in objects
     assert (
-        TOKEN
-        not in f"{messages}{workers.prompts('a')}{project.outputs('a')}{project.store.code_change('a').rounds}"
+        TOKEN not in f"{messages}{workers.prompts('a')}{project.outputs('a')}{project.store.code_change('a')}"
     )
 
 

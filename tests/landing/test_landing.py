@@ -12,7 +12,6 @@ from tessera.changes.problems import Kind, kind_of
 from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.canonical_json import strict_json
 from tessera.core.names import CALL_KIND, LANDING_KIND
-from tessera.team.agents import path_locks
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.landings import outcome, submitted
 from tests.support.team.project import AGENT, Project
@@ -58,9 +57,14 @@ def test_branches_land_or_are_sent_back(project: Project, cli: InProcess) -> Non
         assert (project.path / "README").read_text() == "My own words.\n"
         project.git("checkout", "--quiet", "README")
 
-        assert path_locks.alone_of(project.store, "second") == ["path:a.txt"]
-        for _ in ("second", "breaks"):
-            cli.run(*WORK, "--once")
+        project.task("rival", alone=["path:a.txt"])
+        repair = project.store.claim("fixes", "w")
+        assert repair.task_id == "second"
+        cli.run(*WORK, "--once")
+        assert project.store.claim("fixes", "w") is None, "the repair has its lock again"
+        project.store.cancel("rival", "It has shown that.")
+        project.store.release("second", repair.fencing_token)
+        cli.run(*WORK, "--once")
         until(lambda: project.store.task("breaks").park_reason, "the undone work to ask")
         cli.run("accept", "breaks")
         until(lambda: all(map(project.outputs, ["second", "breaks", "readme"])), "all to land")
@@ -148,6 +152,7 @@ def test_a_blocked_branch_waits(
     cli.run(*land)
     (question,) = project.store.questions(open=True).questions
     assert message in question.question
+    assert question.question.startswith("cannot land yet: Do a. Tessera keeps trying")
     assert project.git("rev-parse", "main") == before
 
     subprocess.run(remedy, shell=True, cwd=project.path, env=project.env, check=True)

@@ -13,16 +13,19 @@ from pathlib import Path
 
 import pytest
 
+from tessera.changes.assignments import Merge
 from tessera.core.locations import checkout_update
 from tessera.core.runtime import real_runtime
+from tessera.landing import uncommitted
 from tessera.repository import blockers
-from tessera.repository.git import checkout_recovery
+from tessera.repository.git import checkout_recovery, trees
 from tessera.repository.git.checkout_files import CheckoutFiles
 from tessera.repository.git.command import GitKilled
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.target_branch import TargetBranch, UncommittedFiles
 from tests.repository.checkout_updates import Killed, Update, killed_at, shell
 from tests.support.team.landings import QUEUE, finish, land, outcome, problem
+from tests.support.team.project import Project
 from tests.system.agents.waiting import until
 
 pytestmark = pytest.mark.costly
@@ -291,6 +294,44 @@ def test_the_users_work_is_in_the_way(project, mine, expected, monkeypatch):
 
     assert expected in update.obstacle()
     assert project.status() == status
+
+
+@pytest.mark.parametrize("ending", ["git add old; git commit -qm Merge", "git merge --abort"])
+def test_a_change_to_uncommitted_files_can_resolve_the_users_conflict(tmp_path, monkeypatch, ending):
+    """The index and the merge stay as they are, so the user can finish or abort it."""
+    project = Project(tmp_path)
+    monkeypatch.setenv("XDG_STATE_HOME", project.env["XDG_STATE_HOME"])
+    project.store.close()
+    shell(
+        project, "git stash -qu; git switch -qc other; echo theirs > old; git add old; git commit -qm Theirs"
+    )
+    shell(project, "git switch -q main; echo ours > old; git add old; git commit -qm Ours; ! git merge other")
+    repository = Repository(project.path, real_runtime()).toward(Merge("main", is_uncommitted=True))
+    uncommitted.update_target(repository)
+    before = repository.local_target()
+    git = repository.clone.git
+    blob = git.text("hash-object", "-w", "--stdin", stdin=b"both\n")
+    after = git.text(
+        "commit-tree",
+        "-p",
+        before,
+        "-m",
+        "Resolve",
+        trees.edited(git, before, {"old": f"100644 blob {blob}"}),
+    )
+    git_files = [
+        project.path / ".git" / name for name in ("index", "MERGE_HEAD", "MERGE_MSG", "refs/heads/main")
+    ]
+    contents = [file.read_bytes() for file in git_files]
+
+    assert UncommittedFiles(repository.checkout, repository.clone, "main", real_runtime()).fast_forward(
+        before, after
+    )
+
+    assert [file.read_bytes() for file in git_files] == contents
+    shell(project, ending)
+    assert (project.path / "old").read_text() == ("ours\n" if "abort" in ending else "both\n")
+    assert project.status() == []
 
 
 @pytest.mark.parametrize(

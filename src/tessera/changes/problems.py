@@ -14,7 +14,8 @@ from tessera.core.purposes import IDLE, MISSING_WORK
 from tessera.core.timestamps import instant_us
 from tessera.queue.models import Question
 
-ENDING: Final = "\nTessera keeps trying, and continues as soon as this is fixed."
+_KEEPS_TRYING: Final = ". Tessera keeps trying, and continues as soon as this is fixed:\n"
+_OLD_ENDING: Final = "\nTessera keeps trying, and continues as soon as this is fixed."  # of earlier releases
 REPLACE: Final = "replace"  # the answer that agrees to the loss of `Kind.HIDDEN_CONTENT`
 
 
@@ -57,9 +58,17 @@ def idle_since(question: Question) -> int:
     return instant_us(question.asked_at) - (int(seconds) * SECOND_US if seconds.isdecimal() else 0)
 
 
+def text_of(summary: str, message: str) -> str:
+    """Return the text of a blocked task's question. `message` comes last, as it may end in a command."""
+    return f"{summary.removesuffix('.')}{_KEEPS_TRYING}{message}"
+
+
 def description_in(text: str) -> tuple[str, str]:
     """Split the text of a blocked task's question into `(summary, message)`. The summary may be empty."""
-    if not text.endswith(ENDING):
+    summary, separator, message = text.partition(_KEEPS_TRYING)
+    if separator:
+        return summary, message
+    if not text.endswith(_OLD_ENDING):
         return "", text.strip()
-    summary, _, message = text.removesuffix(ENDING).partition("\n")
+    summary, _, message = text.removesuffix(_OLD_ENDING).partition("\n")
     return summary, message

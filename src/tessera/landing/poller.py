@@ -251,7 +251,7 @@ class _Poller:
                 self._say(f"warning: cannot poll {self._name}, and will keep trying: {error}")
             is_lasting = self._failures >= FAILURES_MAX or not isinstance(error, ForgeUnavailable)
             if is_lasting and not self._problem.is_open:
-                self._problem.ask(f"cannot poll {self._name}\n{error}{problems.ENDING}")
+                self._problem.ask(problems.text_of(f"cannot poll {self._name}", str(error)))
             context.progress(f"failing: {error}"[:200])
             context.checkpoint(
                 msgspec.to_builtins(Progress(counts.as_of, None, self._queues, self._failures))

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from tessera.changes.problems import ENDING, Kind, description_in, kind_of
+from tessera.changes.problems import Kind, description_in, kind_of, text_of
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.paging import all_items
@@ -60,7 +60,7 @@ def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str]
             is_cheap = blocked.kind in (Kind.CHECKOUT, Kind.HIDDEN_CONTENT)
             backoff = 0 if is_cheap else BACKOFF_SHARE * blocked_us / SECOND_US
             return Release(max(blocked.retry_seconds, min(backoff, BACKOFF_SECONDS_MAX)))
-    text = f"{summary}\n{message}{ENDING}"
+    text = text_of(summary, message)
     resolve(context)
     with suppress(TesseraError):  # the next retry asks again
         context.ask(text, purpose="problem", subject={"kind": blocked.kind.value})

@@ -156,7 +156,7 @@ def test_the_questions_of_the_forge_poller_need_attention(
     store.ask(
         task_id,
         token,
-        f"cannot poll\nToken rejected{problems.ENDING}",
+        problems.text_of("cannot poll", "Token rejected"),
         purpose="problem",
         subject={"kind": "remote"},
     )

@@ -1,1 +1,1 @@
-"""The stored records of a coding task, and how it moves from an agent to a landing and back."""
+"""The stored records of a coding task, which its agent's worker and the merge worker share."""

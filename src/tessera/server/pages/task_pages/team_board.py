@@ -137,7 +137,7 @@ class TeamPages(Handlers):
         return [
             (
                 question.question_id,
-                question.question.removesuffix(problems.ENDING),
+                "\n".join(problems.description_in(question.question)).strip(),
                 question.purpose == "problem",
             )
             for question in questions
