@@ -18,11 +18,12 @@ class ChangeMethods:
 
     # Changes
 
-    def code_change(self, task_id: str) -> models.StoredChange:
+    def code_change(self, task_id: str, *, any_queue: bool = False) -> models.StoredChange:
         """Get a coding agent's task with its phase, its commit, its ending and its rounds.
 
         Args:
             task_id: The id of the task, or of any of its retries.
+            any_queue: Read the task as a change even if its queue lacks the setting `coding_agents`.
 
         Returns:
             The state in `change`, the newest `task`, and the `rounds`.
@@ -31,7 +32,7 @@ class ChangeMethods:
             NotFound: The task does not exist.
             InvalidState: The task is not one for a coding agent.
         """
-        return self._call("code_change", task_id=task_id)
+        return self._call("code_change", task_id=task_id, any_queue=any_queue)
 
     def code_changes(
         self,
@@ -77,12 +78,12 @@ class ChangeMethods:
         output: Any = None,
         round: int | None = None,
     ) -> models.Advanced:
-        """Apply an event to a change, which ends any lease of its task. A team's workers and commands do this.
+        """Apply an event to a change, which ends any lease of its task. A team does this itself.
 
         Args:
             task_id: The id of the change's task.
             event: What has happened, as one of the classes in `tessera.changes.events`.
-            fencing_token: The token of the task's lease. Only `Redirected` and `Stopped` can do without one.
+            fencing_token: The token of the task's lease. The events of people need none.
             output: The agent's output, with `Submitted`.
             round: Reject the event unless the change is still in this round.
 
@@ -102,3 +103,22 @@ class ChangeMethods:
             output=output,
             round=round,
         )
+
+    def pick_attempt(self, task_id: str, fencing_token: int) -> models.Pick:
+        """Ask which competing attempt the user has picked. The merge worker does this before it lands one.
+
+        If it is the leased one, the pick is final, and approvals of the others are refused.
+
+        Args:
+            task_id: The id of the attempt's task.
+            fencing_token: The token of the task's lease.
+
+        Returns:
+            The `change_id` of the attempt that may land.
+
+        Raises:
+            NotFound: The task does not exist.
+            InvalidState: The task is not a competing attempt that is being landed.
+            StaleLease: The lease has ended or the token is outdated.
+        """
+        return self._call("pick_attempt", task_id=task_id, fencing_token=fencing_token)

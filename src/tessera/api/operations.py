@@ -259,6 +259,10 @@ _ROWS: tuple[Row, ...] = (
         idempotent_with="fencing_token",
     ),
     Row(
+        "changes.contests.pick_attempt", "PickAttempt", "Pick", "/v1/code-changes/pick", _HOLDER, "up",
+        idempotent=True,
+    ),
+    Row(
         "queue.split.split", "Split", "Children", "/v1/tasks/split",
         "the key that claimed, holding each child's effect class", "split", tool="core",
     ),

@@ -189,6 +189,8 @@ class Tessera(
                     Default: 0.
                 turns_by: A label, such as `tenant`, whose values take turns. This applies to new tasks of
                     equal priority. If it is null, they are claimed oldest first.
+                coding_agents: Whether its tasks are changes for coding agents. A team sets this for its
+                    queue. Default: False.
 
         Returns:
             The queue's complete settings.
@@ -1477,7 +1479,7 @@ def _encoded(operation: str, fields: dict[str, Any]) -> bytes:
     """Encode a request as JSON. Task inputs and outputs may contain dataclasses, models and dates."""
     if "state" in fields and operation in ("tasks", "overview", "find_tasks", "count_tasks"):
         fields = {**fields, "state": stored_state(fields["state"])}
-    takes_models = operation.startswith(("enqueue", "submit", "split", "fan_out"))
+    takes_models = operation.startswith(("enqueue", "submit", "split", "fan_out", "advance_code_change"))
     return encode_with_models(fields) if takes_models else request_json(operation, fields)
 
 

@@ -22,6 +22,7 @@ class QueueSettings(TypedDict, total=False):
     paused: bool
     max_crashes: int
     turns_by: str | None
+    coding_agents: bool
 
 
 class TaskFields(TypedDict, total=False):

@@ -44,6 +44,7 @@ class Ending(StrEnum):
 
 
 DELIVERED: Final = frozenset({Ending.LANDED, Ending.UNCHANGED, Ending.KEPT})
+DROPPED_REASON: Final = "dropped, because the user has picked another attempt"
 LEFT_PLAN: Final = frozenset({Ending.REPLACED, Ending.CLOSED_IN_PLAN})  # such changes are not reported
 
 

@@ -56,6 +56,12 @@ class Redirected(Event, frozen=True):
     title: str = ""  # of the follow-up, if the change is already delivered
 
 
+class Overtaken(Event, frozen=True):
+    """A person has merged the pull request, so the round needs no agent."""
+
+    work: Work | None
+
+
 class Stopped(Event, frozen=True):
     """The change must not be delivered, for a reason that `ending` names."""
 
@@ -63,4 +69,4 @@ class Stopped(Event, frozen=True):
     reason: str
 
 
-AnyEvent = Submitted | SentBack | Merged | Accepted | Redirected | Stopped
+AnyEvent = Submitted | SentBack | Merged | Accepted | Redirected | Overtaken | Stopped

@@ -17,6 +17,8 @@ class AskCodeChange(Model, frozen=True):
     """A request for one change, by the id of any of its tasks."""
 
     task_id: KnownId
+    any_queue: bool = False
+    """Read the task as a change even if its queue lacks the setting `coding_agents`."""
 
 
 class AskChanges(Model, frozen=True):
@@ -38,7 +40,7 @@ class AdvanceChange(Model, frozen=True):
     task_id: KnownId
     event: AnyEvent
     fencing_token: Token | None = None
-    """The token of the task's lease. Only the events `redirected` and `stopped` can do without one."""
+    """The token of the task's lease. The events `redirected`, `overtaken` and `stopped` need none."""
     output: Document = NULL
     """The agent's output, with the event `submitted`."""
     round: int | None = None
@@ -61,6 +63,12 @@ class Round(Answer, frozen=True):
     """The merge worker's last checkpoint."""
     why: str | None = None
     """Why another round followed."""
+    cause: str | None = None
+    """The source of that reason, such as "reviewer"."""
+    submitted_at: str | None = None
+    """When the agent finished."""
+    ended_at: str | None = None
+    """When the next round began, or the change ended."""
 
 
 class StoredChange(Answer, frozen=True):
@@ -97,3 +105,17 @@ class Advanced(Answer, frozen=True):
     """The state of that task."""
     receipt: Receipt | None = None
     """The receipt of the result, if the change is now delivered."""
+
+
+class PickAttempt(Model, frozen=True):
+    """The merge worker's request to land one of several competing attempts."""
+
+    task_id: KnownId
+    fencing_token: Token
+
+
+class Pick(Answer, frozen=True):
+    """The attempt that the user has picked."""
+
+    change_id: str
+    """Only this attempt may land."""

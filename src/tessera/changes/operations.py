@@ -17,14 +17,14 @@ from msgspec import Raw, Struct
 from msgspec.structs import replace
 
 from tessera.access.grants import Caller, may_start, require_effect_class, sees_queue
-from tessera.changes import reading, records, transitions
-from tessera.changes.change import RETURNED, Change, Ending, Phase
-from tessera.changes.events import Redirected, SentBack, Stopped, Submitted
+from tessera.changes import contests, reading, records, transitions
+from tessera.changes.change import DELIVERED, DROPPED_REASON, RETURNED, Change, Ending, Phase
+from tessera.changes.events import Overtaken, Redirected, SentBack, Stopped, Submitted
 from tessera.changes.models import AdvanceChange, Advanced, AskChanges, AskCodeChange, Changes, StoredChange
 from tessera.changes.names import derived_id
 from tessera.changes.reading import Found
 from tessera.changes.rows import RoundRow
-from tessera.changes.transitions import Action, Cancel, Finish, FollowUp, Land, RunAgent
+from tessera.changes.transitions import Action, Cancel, Finish, FollowUp, Land, RunAgent, Step
 from tessera.core import needs
 from tessera.core.canonical_json import canonical, json_text
 from tessera.core.errors import InvalidRequest, InvalidState
@@ -36,13 +36,13 @@ from tessera.core.text import label_text, text_sizes
 from tessera.core.timestamps import rfc3339
 from tessera.queue import submit
 from tessera.queue.cancel import require_not_moving
-from tessera.queue.lifecycle import endings, hand_on, handover, leases
+from tessera.queue.lifecycle import dependents, endings, hand_on, handover, leases
 from tessera.queue.limits import task_groups
 from tessera.queue.models import Submit
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import briefs, event_log, new_tasks, routes, tasks
 from tessera.queue.state import transitions as task_transitions
-from tessera.storage.port import Transaction
+from tessera.storage.port import Overdue, OverdueStep, Transaction
 
 EVENT_BYTES_MAX: Final = 512 << 10
 DIFF: Final = "diff"  # the large field of an agent's output
@@ -53,7 +53,7 @@ def code_change(tx: Transaction, runtime: Runtime, caller: Caller, request: AskC
 
     The id of any of its retries also finds it.
     """
-    found = _found(tx, tasks.readable_task(tx, caller, request.task_id))
+    found = _found(tx, tasks.readable_task(tx, caller, request.task_id), any_queue=request.any_queue)
     task = found.task
     if task.task_id != request.task_id:
         tasks.readable_task(tx, caller, task.task_id)
@@ -90,8 +90,8 @@ def advance_code_change(
     Any lease of its task ends. Repeating a request that has a fencing token changes nothing.
     """
     named = tasks.writable_task(tx, caller, request.task_id)
-    found = _found(tx, named)
     token = request.fencing_token
+    found = _found(tx, named, any_queue=token is not None)
     rounds = _rounds(tx, found.task if token is None else named)
     if token is None:
         _require_steerable(tx, caller, found.task, request)
@@ -103,9 +103,25 @@ def advance_code_change(
         raise InvalidState(f"{found.change.change_id} has just begun another round: look at it again")
     text_sizes.check_text_size(msgspec.json.encode(request.event).decode(), "event", EVENT_BYTES_MAX)
     change, action = transitions.advance(_as_ended(found), request.event)
-    recorded = [] if isinstance(action, FollowUp) else _recorded(tx, found, rounds, request)
-    step = _Step(tx, runtime, caller, found, change, token)
-    planned = step.plan(action, {row.number: row for row in (*rounds, *recorded)})
+    if change.contest and change.ending and not isinstance(action, FollowUp):
+        _require_rivals_settled(tx, caller, found, change.ending)
+    return _apply(tx, runtime, caller, found, rounds, request, (change, action))
+
+
+def _apply(
+    tx: Transaction,
+    runtime: Runtime,
+    caller: Caller,
+    found: Found,
+    rounds: list[RoundRow],
+    request: AdvanceChange,
+    step: Step,
+) -> Advanced:
+    """Record a request's event, and perform the step that follows from it."""
+    change, action = step
+    recorded = [] if isinstance(action, FollowUp) else _recorded(tx, found, rounds, request, action)
+    planner = _Planner(tx, runtime, caller, found, change, request.fencing_token)
+    planned = planner.plan(action, {row.number: row for row in (*rounds, *recorded)})
     runtime.crash_point("advance_code_change.read")
 
     planned.write()
@@ -116,6 +132,45 @@ def advance_code_change(
     return planned.response
 
 
+def _require_rivals_settled(tx: Transaction, caller: Caller, found: Found, ending: Ending) -> None:
+    """Raise `Overdue` if the end of an attempt affects its rivals. The engine then reruns the request.
+
+    Before one lands, it takes over its rivals' dependents, and drops the rivals. Before one is stopped, it
+    leaves its dependents to a rival that may still land.
+    """
+    own_id = found.task.task_id
+    rivals = [rival for rival in contests.rivals_of(tx, found) if rival.task.state != DONE]
+    steps: list[OverdueStep] = []
+    if ending is Ending.LANDED:
+        for rival in rivals:
+            if dependents.waiting_for(tx, rival.task):
+                steps.append(partial(dependents.pass_on, rival.task.task_id, own_id))
+            elif rival.change.ending is not Ending.DROPPED:
+                steps.append(partial(_drop, caller, rival.task.task_id))
+    elif ending not in DELIVERED and dependents.waiting_for(tx, found.task):
+        heirs = [rival.task.task_id for rival in rivals if rival.task.state not in FAILED]
+        steps += [partial(dependents.pass_on, own_id, heir) for heir in heirs[:1]]
+    if steps:
+        raise Overdue(*steps)
+
+
+def _drop(caller: Caller, task_id: str, tx: Transaction, runtime: Runtime) -> int:
+    found = _found(tx, tasks.tasks_by_id(tx, [task_id])[task_id], any_queue=True)
+    if found.task.state == DONE or found.change.ending is Ending.DROPPED:
+        return 0
+    request = AdvanceChange(found.task.task_id, Stopped(Ending.DROPPED, DROPPED_REASON))
+    _apply(
+        tx,
+        runtime,
+        caller,
+        found,
+        _rounds(tx, found.task),
+        request,
+        transitions.advance(found.change, request.event),
+    )
+    return 1
+
+
 class _Planned(Struct, frozen=True):
     """The state to store, the function that writes the action, and the response."""
 
@@ -124,7 +179,7 @@ class _Planned(Struct, frozen=True):
     response: Advanced
 
 
-class _Step(Struct, frozen=True):
+class _Planner(Struct, frozen=True):
     """Plans what a change's next state means for its task. `token` is set if the lease's holder reports."""
 
     tx: Transaction
@@ -147,7 +202,7 @@ class _Step(Struct, frozen=True):
                 return self._finish(_result(self.change, outputs[-1] if outputs else "null"))
             case Cancel(reason):
                 text_sizes.check_text_size(reason, "reason", REASON_BYTES_MAX)
-                return self._dismiss(reason) if task.state == DEAD else self._cancel(reason)
+                return self._dismiss(reason) if task.state in FAILED else self._cancel(reason)
             case FollowUp():
                 return self._follow_up(action)
 
@@ -180,13 +235,15 @@ class _Step(Struct, frozen=True):
         return _Planned(self.change, write, Advanced(task.task_id, STATES[CANCELLED]))
 
     def _dismiss(self, reason: str) -> _Planned:
+        """Record the ending of a task that has failed or was cancelled. A failure then needs no attention."""
         task = self.found.task
 
         def write() -> None:
-            tasks.save(self.tx, task_transitions.dismissed(task, reason))
-            event_log.note(self.tx, "dismissed", task, self.caller.key_id, json_text({"dismissed": True}))
+            if task.state == DEAD:
+                tasks.save(self.tx, task_transitions.dismissed(task, reason))
+                event_log.note(self.tx, "dismissed", task, self.caller.key_id, json_text({"dismissed": True}))
 
-        return _Planned(self.change, write, Advanced(task.task_id, STATES[DEAD]))
+        return _Planned(self.change, write, Advanced(task.task_id, STATES[task.state]))
 
     def _follow_up(self, action: FollowUp) -> _Planned:
         tx = self.tx
@@ -201,19 +258,25 @@ class _Step(Struct, frozen=True):
         new = new_tasks.copy_of(tx, source, task_id, brief, title)
         missing_checks = task_groups.missing_checks(tx, [new])
         first = replace(action.change, change_id=task_id)
+        # They needed work that it has not delivered. Reading them also locks them.
+        has_heirs = self.change.ending is Ending.UNCHANGED and bool(dependents.waiting_for(tx, task))
 
         def write() -> None:
             tasks.save(tx, task_transitions.revised(task))  # a concurrent follow-up must start again
             task_groups.enable_checks(tx, missing_checks)
             tasks.add_all(tx, [new], "enqueued", self.caller.key_id, {})
             tx.save("save_code_change", records.change_row(task_id, first))
+            if has_heirs:
+                tx.follow_up(
+                    partial(dependents.pass_on, task.task_id, task_id, tx, self.runtime), exclusive=False
+                )
 
         followed = replace(self.found.change, followed_by=task_id)
         return _Planned(followed, write, Advanced(task_id, STATES[new.state]))
 
 
-def _found(tx: Transaction, task: TaskRow) -> Found:
-    found = reading.changes_of(tx, [task]).get(task.serial)
+def _found(tx: Transaction, task: TaskRow, *, any_queue: bool) -> Found:
+    found = reading.changes_of(tx, [task], any_queue=any_queue).get(task.serial)
     if found is None:
         raise InvalidState("the task is not one for a coding agent: see `tessera tasks show`")
     return found
@@ -247,16 +310,14 @@ def _named_page(tx: Transaction, caller: Caller, request: AskChanges) -> tuple[l
 def _require_steerable(tx: Transaction, caller: Caller, task: TaskRow, request: AdvanceChange) -> None:
     """Raise an error unless a caller without the task's lease may apply the request's event."""
     event = request.event
-    if not isinstance(event, Redirected | Stopped):
+    if not isinstance(event, Redirected | Overtaken | Stopped):
         raise InvalidRequest("fencing_token: missing; only the worker that holds the task reports this event")
     tasks.writable_task(tx, caller, task.task_id)
     if isinstance(event, Redirected):
         may_start(caller, task.effect)
     else:
         require_effect_class(caller, task.effect)
-    if isinstance(event, Stopped) and task.state == DEAD:
-        return
-    if task.state in FAILED:
+    if task.state in FAILED and not isinstance(event, Stopped):
         raise InvalidState(
             f"the task is {STATE_WORDS[task.state]}. To continue it: tessera retry {task.task_id}"
         )
@@ -283,7 +344,7 @@ def _submit(task_id: str, token: int, output: Raw) -> Submit:
 
 
 def _recorded(
-    tx: Transaction, found: Found, rounds: list[RoundRow], request: AdvanceChange
+    tx: Transaction, found: Found, rounds: list[RoundRow], request: AdvanceChange, action: Action
 ) -> list[RoundRow]:
     """Return the rows of rounds that an event adds or changes."""
     task = found.task
@@ -298,7 +359,10 @@ def _recorded(
         row = replace(row, ran_in=task.task_id, worker=task.worker, key_id=task.key_id)
         row = replace(row, agent=checkpoint, agent_token=request.fencing_token)
     if isinstance(event, SentBack | Redirected):
-        row = replace(row, why=event.why)
+        row = replace(row, why=event.why, cause=event.cause.value)
+    if isinstance(event, Submitted | Overtaken):
+        row = replace(row, submitted_at=tx.now)
+    row = replace(row, ended_at=None if isinstance(action, Land) else tx.now)
     if not isinstance(event, Submitted):
         return [row]
     row = replace(row, output=canonical(request.output, "output", OUTPUT_BYTES_MAX))

@@ -49,15 +49,21 @@ def coding_queues(tx: Transaction) -> set[int]:
     return queue_settings.queues_with(tx, "coding_agents")
 
 
-def changes_of(tx: Transaction, rows: Iterable[TaskRow]) -> dict[int, Found]:
-    """Return the change of each task that has one, by the serial of the given task."""
+def changes_of(tx: Transaction, rows: Iterable[TaskRow], *, any_queue: bool = False) -> dict[int, Found]:
+    """Return the change of each task that has one, by the serial of the given task.
+
+    With `any_queue`, that includes the tasks in queues without the setting `coding_agents`.
+    """
     given = {row.serial: row for row in rows}
     if not given:
         return {}
     lineages = Lineages(tx, given)
     current_serials = {lineages.current(serial) for serial in given}
     loaded = given | tasks.numbered(tx, current_serials - given.keys())
-    states = _states(tx, [loaded[serial] for serial in sorted(current_serials)], lineages)
+    current = [loaded[serial] for serial in sorted(current_serials)]
+    states = _states(
+        tx, current, lineages, {task.queue for task in current} if any_queue else coding_queues(tx)
+    )
     found = {}
     for serial in given:
         task = loaded[lineages.current(serial)]
@@ -150,11 +156,12 @@ def _candidates(
     return [by_serial[serial] for serial in sorted(by_serial)[:size]]
 
 
-def _states(tx: Transaction, current: list[TaskRow], lineages: Lineages) -> dict[int, Change]:
-    """Return the states of those of the `current` tasks that are changes, by serial."""
+def _states(
+    tx: Transaction, current: list[TaskRow], lineages: Lineages, coding: set[int]
+) -> dict[int, Change]:
+    """Return the states of those of the `current` tasks that are changes, given the `coding` queues."""
     serials = sorted({serial for task in current for serial in lineages.serials(task.serial)})
     stored = {row.task_id: row for row in tx.all("code_changes_of", serials=json_text(serials))}
-    coding = coding_queues(tx)
     states = {}
     unstarted = []
     for task in current:
@@ -162,8 +169,8 @@ def _states(tx: Transaction, current: list[TaskRow], lineages: Lineages) -> dict
         if task.task_id in stored:
             states[task.serial] = records.change_in(stored[task.task_id])
         elif earlier and task.kind not in WORKFLOW_KINDS:
-            states[task.serial] = transitions.restarted(records.change_in(earlier[-1]))
-            states[task.serial] = replace(states[task.serial], since=rfc3339(task.created_at))
+            restarted = transitions.restarted(records.change_in(earlier[-1]))
+            states[task.serial] = replace(restarted, since=rfc3339(task.created_at))
         elif task.kind in WORKFLOW_KINDS or (
             task.queue in coding and task.kind not in (JOIN_KIND, CHECK_KIND)
         ):

@@ -11,6 +11,7 @@ from tessera.changes.models import Round
 from tessera.changes.rows import ChangeRow, RoundRow
 from tessera.core.canonical_json import json_text
 from tessera.core.models import raw
+from tessera.core.timestamps import rfc3339_or_none
 
 _COLUMNS = ("change_id", "phase", "round", "ending")
 
@@ -40,5 +41,14 @@ def change_in(row: ChangeRow) -> Change:
 def round_in(row: RoundRow) -> Round:
     """Convert the row of a round to its API model."""
     return Round(
-        row.number, row.ran_in, row.worker, raw(row.output), raw(row.agent), raw(row.landing), row.why
+        number=row.number,
+        task_id=row.ran_in,
+        worker=row.worker,
+        output=raw(row.output),
+        agent=raw(row.agent),
+        landing=raw(row.landing),
+        why=row.why,
+        cause=row.cause,
+        submitted_at=rfc3339_or_none(row.submitted_at),
+        ended_at=rfc3339_or_none(row.ended_at),
     )

@@ -53,3 +53,13 @@ class RoundRow(Row, frozen=True):
     agent: str | None = None
     landing: str | None = None
     output: str | None = None
+    cause: str | None = None
+    submitted_at: int | None = None
+    ended_at: int | None = None
+
+
+class ReviewAnswer(Row, frozen=True):
+    """An answer to a review of the task with this serial (row number), as JSON."""
+
+    serial: int
+    answer: str | None

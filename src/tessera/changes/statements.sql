@@ -46,7 +46,7 @@ order by c.serial limit :limit;
 -- row: RoundRow
 -- List the rounds of the tasks in `serials` (a JSON array), oldest first.
 select t.task_id, r.number, r.task_id as ran_in, r.worker, r.key_id, r.agent_token, r.landing_token, r.why, r.agent,
-  r.landing, r.output
+  r.landing, r.output, r.cause, r.submitted_at, r.ended_at
 from json_each(:serials) j cross join code_rounds r on r.serial = j.value::bigint cross join tasks t on t.serial = r.serial
 order by r.serial, r.number;
 
@@ -61,12 +61,14 @@ on conflict (serial) do update set change_id = excluded.change_id, phase = exclu
 
 -- name: save_code_round
 -- Store a round of a task's change.
-insert into code_rounds (serial, number, task_id, worker, key_id, agent_token, landing_token, why, agent, landing, output)
+insert into code_rounds (serial, number, task_id, worker, key_id, agent_token, landing_token, why, agent, landing, output,
+                         cause, submitted_at, ended_at)
 values ((select serial from tasks where task_id = :task_id), :number, :ran_in, :worker, :key_id, :agent_token,
-        :landing_token, :why, :agent, :landing, :output)
+        :landing_token, :why, :agent, :landing, :output, :cause, :submitted_at, :ended_at)
 on conflict (serial, number) do update set task_id = excluded.task_id, worker = excluded.worker, key_id = excluded.key_id,
   agent_token = excluded.agent_token, landing_token = excluded.landing_token, why = excluded.why, agent = excluded.agent,
-  landing = excluded.landing, output = excluded.output;
+  landing = excluded.landing, output = excluded.output, cause = excluded.cause, submitted_at = excluded.submitted_at,
+  ended_at = excluded.ended_at;
 
 -- name: inherit_code_changes
 -- Copy the changes of failed and cancelled tasks to their successors, without an ending. `rows` is a JSON array of
@@ -79,8 +81,18 @@ where s.state + 0 <> 3;
 
 -- name: inherit_code_rounds
 -- Copy the rounds of failed and cancelled tasks to their successors. `rows` is as above.
-insert into code_rounds (serial, number, task_id, worker, key_id, why, agent, landing, output)
-select t.serial, r.number, r.task_id, r.worker, r.key_id, r.why, r.agent, r.landing, r.output
+insert into code_rounds (serial, number, task_id, worker, key_id, why, agent, landing, output, cause, submitted_at,
+                         ended_at)
+select t.serial, r.number, r.task_id, r.worker, r.key_id, r.why, r.agent, r.landing, r.output, r.cause, r.submitted_at,
+  r.ended_at
 from json_rows(:rows) j cross join code_rounds r on r.serial = cast(j.value ->> 1 as bigint)
   cross join tasks s on s.serial = r.serial cross join tasks t on t.task_id = j.value ->> 0
 where s.state + 0 <> 3;
+
+-- name: review_answers
+-- row: ReviewAnswer
+-- List the answers to the reviews that the tasks in `serials` (a JSON array) have asked for, newest first.
+select q.serial, coalesce(q.answer, i.input) as answer
+from json_each(:serials) j cross join questions q on q.serial = j.value::bigint
+  left join task_inputs i on i.serial = q.serial and i.park = q.park
+where q.purpose = 'review' and coalesce(q.answered_at, 0) > 0 order by q.answered_at desc, q.question desc;

@@ -18,7 +18,16 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from tessera.changes.change import DELIVERED, NO_WORK, Cause, Change, Ending, Phase, Returned, Work
-from tessera.changes.events import Accepted, AnyEvent, Merged, Redirected, SentBack, Stopped, Submitted
+from tessera.changes.events import (
+    Accepted,
+    AnyEvent,
+    Merged,
+    Overtaken,
+    Redirected,
+    SentBack,
+    Stopped,
+    Submitted,
+)
 from tessera.core.errors import InvalidState
 from tessera.core.task_addresses import WORKTREE_PREFIX
 
@@ -67,13 +76,16 @@ def advance(change: Change, event: AnyEvent) -> Step:
     """
     if isinstance(event, Redirected):
         return _redirected(change, event)
+    may_stop = change.ending not in (*DELIVERED, Ending.DROPPED)  # a new reason replaces any other
+    if isinstance(event, Stopped) and may_stop and event.ending not in DELIVERED:
+        return replace(change, ending=event.ending), Cancel(event.reason)
     if change.ending is not None:
         raise InvalidState(f"{change.change_id} has already ended: it is {change.ending}")
     match change.phase, event:
-        case _, Stopped() if event.ending not in DELIVERED:
-            return replace(change, ending=event.ending), Cancel(event.reason)
         case Phase.WORKING | Phase.TAKEN_OVER, Submitted():
             return _submitted(change, event)
+        case Phase.WORKING, Overtaken() if _has_own_pull_request(change):
+            return _submitted(change, Submitted(event.work, lands=True))
         case Phase.LANDING, SentBack():
             return _sent_back(change, event)
         case Phase.LANDING, Merged():
@@ -84,13 +96,18 @@ def advance(change: Change, event: AnyEvent) -> Step:
 
 
 def restarted(change: Change) -> Change:
-    """Return the state of a change that is retried from scratch. A follow-up keeps what it was asked to do."""
+    """Return the state of a change that is retried from scratch. A follow-up keeps its request."""
     first = Change(change.change_id, change.assignment, author=change.author, follows=change.follows)
     requests = change.returned.requests if change.follows and change.returned else ()
     if not requests:
         return first
     returned = Returned("", NO_WORK.commit, why=requests[-1], causes=(Cause.REDO,), requests=requests)
     return replace(first, returned=returned)
+
+
+def _has_own_pull_request(change: Change) -> bool:
+    """Return True if a change has a pull request, and no workflow decides when it lands."""
+    return bool(change.returned and change.returned.pull_request) and not change.assignment.keeps_branch
 
 
 def _submitted(change: Change, event: Submitted) -> Step:

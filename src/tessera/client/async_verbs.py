@@ -83,6 +83,8 @@ class AsyncVerbs:
                     Default: 0.
                 turns_by: A label, such as `tenant`, whose values take turns. This applies to new tasks of
                     equal priority. If it is null, they are claimed oldest first.
+                coding_agents: Whether its tasks are changes for coding agents. A team sets this for its
+                    queue. Default: False.
 
         Returns:
             The queue's complete settings.
@@ -148,6 +150,7 @@ class AsyncVerbs:
         by_recipient: bool = False,
         obstacles: bool = False,
         by_handler: bool = False,
+        all_recipients: bool = False,
     ) -> models.Backlog:
         """Count a queue's unfinished tasks.
 
@@ -157,6 +160,7 @@ class AsyncVerbs:
             by_recipient: Also report `recipients` and `only_addressed`, which show whom the tasks are for.
             obstacles: Also count `blocked` and `python_tasks`, which wait for a retry or a Python app.
             by_handler: Also report `unknown_kinds`, which no running worker has a handler for.
+            all_recipients: Also report `unfinished_for`, which includes delayed, waiting and running tasks.
 
         Returns:
             The numbers of `ready`, `leased`, `waiting` (for other tasks) and `parked` tasks.
@@ -168,7 +172,11 @@ class AsyncVerbs:
             "backlog",
             name=name,
             **_only_set(
-                outlook=bool(outlook), by_recipient=by_recipient, obstacles=obstacles, by_handler=by_handler
+                outlook=bool(outlook),
+                by_recipient=by_recipient,
+                obstacles=obstacles,
+                by_handler=by_handler,
+                all_recipients=all_recipients,
             ),
         )
 
@@ -526,6 +534,7 @@ class AsyncVerbs:
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
         max_attempts: Mapping[str, int] | None = None,
+        only_addressed: Iterable[str] | None = None,
     ) -> models.Lease | None:
         """Lease the next ready task: highest priority first, then oldest.
 
@@ -547,6 +556,7 @@ class AsyncVerbs:
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
                 recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
             max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
+            only_addressed: In these queues, claim only the tasks that are for one of `addresses`.
 
         Returns:
             The lease, or None if no task became ready within `wait_seconds`.
@@ -570,6 +580,7 @@ class AsyncVerbs:
             addresses=addresses,
             runner=runner,
             max_attempts=max_attempts,
+            only_addressed=only_addressed,
         )
         return response if isinstance(response, models.Lease) else None
 
@@ -586,6 +597,7 @@ class AsyncVerbs:
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
         max_attempts: Mapping[str, int] | None = None,
+        only_addressed: Iterable[str] | None = None,
     ) -> models.Lease | models.Empty:
         """Lease the next ready task or, if there is none, return when to try again.
 
@@ -604,6 +616,7 @@ class AsyncVerbs:
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
                 recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
             max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
+            only_addressed: In these queues, claim only the tasks that are for one of `addresses`.
 
         Returns:
             The lease, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -620,7 +633,11 @@ class AsyncVerbs:
             wait_seconds=wait_seconds,
             **_queue_field(queue),
             **_only_set(
-                handover=handover, addresses=_listed(addresses), runner=runner, max_attempts=max_attempts
+                handover=handover,
+                addresses=_listed(addresses),
+                runner=runner,
+                max_attempts=max_attempts,
+                only_addressed=_listed(only_addressed),
             ),
         )
 
@@ -638,6 +655,7 @@ class AsyncVerbs:
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
         max_attempts: Mapping[str, int] | None = None,
+        only_addressed: Iterable[str] | None = None,
     ) -> list[models.Lease]:
         """Lease several ready tasks in one request.
 
@@ -657,6 +675,7 @@ class AsyncVerbs:
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
                 recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
             max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
+            only_addressed: In these queues, claim only the tasks that are for one of `addresses`.
 
         Returns:
             The leases. The list is empty if no task became ready within `wait_seconds`.
@@ -676,6 +695,7 @@ class AsyncVerbs:
             addresses=addresses,
             runner=runner,
             max_attempts=max_attempts,
+            only_addressed=only_addressed,
         )
         return response.leases if isinstance(response, models.Leases) else []
 
@@ -693,6 +713,7 @@ class AsyncVerbs:
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
         max_attempts: Mapping[str, int] | None = None,
+        only_addressed: Iterable[str] | None = None,
     ) -> models.Leases | models.Empty:
         """Lease several ready tasks. If none is ready, return the time to wait before trying again.
 
@@ -712,6 +733,7 @@ class AsyncVerbs:
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
                 recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
             max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
+            only_addressed: In these queues, claim only the tasks that are for one of `addresses`.
 
         Returns:
             `Leases`, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -729,7 +751,11 @@ class AsyncVerbs:
             wait_seconds=wait_seconds,
             **_queue_field(queue),
             **_only_set(
-                handover=handover, addresses=_listed(addresses), runner=runner, max_attempts=max_attempts
+                handover=handover,
+                addresses=_listed(addresses),
+                runner=runner,
+                max_attempts=max_attempts,
+                only_addressed=_listed(only_addressed),
             ),
         )
 
@@ -965,6 +991,7 @@ class AsyncVerbs:
         addresses: Iterable[str] | None = None,
         runner: str | None = None,
         max_attempts: Mapping[str, int] | None = None,
+        only_addressed: Iterable[str] | None = None,
     ) -> ReceiptsAndLeases:
         """Submit up to 100 results and lease the next tasks, in one request and one commit.
 
@@ -987,6 +1014,7 @@ class AsyncVerbs:
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
                 recorded steps. A team's workers pass "swarm", and a Python app's pass "app".
             max_attempts: For an "app": the attempts of some kinds, in place of the queue's.
+            only_addressed: In these queues, claim only the tasks that are for one of `addresses`.
 
         Returns:
             A receipt or a `TesseraError` for each submit, and the new leases. If there are no leases, call
@@ -1002,7 +1030,11 @@ class AsyncVerbs:
             idempotency_key=idempotency_key,
             **_queue_field(queue),
             **_only_set(
-                handover=handover, addresses=_listed(addresses), runner=runner, max_attempts=max_attempts
+                handover=handover,
+                addresses=_listed(addresses),
+                runner=runner,
+                max_attempts=max_attempts,
+                only_addressed=_listed(only_addressed),
             ),
         )
         results = _with_errors(response.results)
@@ -2005,6 +2037,111 @@ class AsyncVerbs:
             NotFound: The task does not exist.
         """
         return await self._call("transcript", task_id=task_id, after=after, limit=limit)
+
+    async def code_change(self, task_id: str, *, any_queue: bool = False) -> models.StoredChange:
+        """Get a coding agent's task with its phase, its commit, its ending and its rounds.
+
+        Args:
+            task_id: The id of the task, or of any of its retries.
+            any_queue: Read the task as a change even if its queue lacks the setting `coding_agents`.
+
+        Returns:
+            The state in `change`, the newest `task`, and the `rounds`.
+
+        Raises:
+            NotFound: The task does not exist.
+            InvalidState: The task is not one for a coding agent.
+        """
+        return await self._call("code_change", task_id=task_id, any_queue=any_queue)
+
+    async def code_changes(
+        self,
+        queue: str | None = None,
+        *,
+        phase: str | None = None,
+        unfinished: bool = False,
+        task_ids: Iterable[str] | None = None,
+        after: int = 0,
+        limit: int = 100,
+    ) -> models.Changes:
+        """List one page of the tasks of coding agents, oldest first. A retried one appears once.
+
+        Args:
+            queue: Only the changes in this queue.
+            phase: Only those in this phase: "working", "taken-over" or "landing".
+            unfinished: Only those whose tasks have not ended.
+            task_ids: Only the changes of these tasks, up to 1,000. Other ids are ignored.
+            after: The `next` cursor of the previous page.
+            limit: The maximum number of items per page, up to 1,000.
+
+        Returns:
+            The `changes`, without inputs and rounds, and the `next` cursor, which is None on the last page.
+
+        Raises:
+            NotFound: The queue does not exist.
+        """
+        return await self._call(
+            "code_changes",
+            queue=queue,
+            phase=phase,
+            unfinished=unfinished,
+            task_ids=None if task_ids is None else list(task_ids),
+            after=after,
+            limit=limit,
+        )
+
+    async def advance_code_change(
+        self,
+        task_id: str,
+        event: models.AnyEvent,
+        fencing_token: int | None = None,
+        output: Any = None,
+        round: int | None = None,
+    ) -> models.Advanced:
+        """Apply an event to a change, which ends any lease of its task. A team does this itself.
+
+        Args:
+            task_id: The id of the change's task.
+            event: What has happened, as one of the classes in `tessera.changes.events`.
+            fencing_token: The token of the task's lease. The events of people need none.
+            output: The agent's output, with `Submitted`.
+            round: Reject the event unless the change is still in this round.
+
+        Returns:
+            The task that now has the change, its `state`, and a `receipt` if the change is delivered.
+
+        Raises:
+            NotFound: The task does not exist.
+            InvalidState: The event cannot happen in the change's state.
+            StaleLease: The lease has ended or the token is outdated.
+        """
+        return await self._call(
+            "advance_code_change",
+            task_id=task_id,
+            event=event,
+            fencing_token=fencing_token,
+            output=output,
+            round=round,
+        )
+
+    async def pick_attempt(self, task_id: str, fencing_token: int) -> models.Pick:
+        """Ask which competing attempt the user has picked. The merge worker does this before it lands one.
+
+        If it is the leased one, the pick is final, and approvals of the others are refused.
+
+        Args:
+            task_id: The id of the attempt's task.
+            fencing_token: The token of the task's lease.
+
+        Returns:
+            The `change_id` of the attempt that may land.
+
+        Raises:
+            NotFound: The task does not exist.
+            InvalidState: The task is not a competing attempt that is being landed.
+            StaleLease: The lease has ended or the token is outdated.
+        """
+        return await self._call("pick_attempt", task_id=task_id, fencing_token=fencing_token)
 
     async def record_steps(
         self, task_id: str, fencing_token: int, steps: Iterable[Mapping[str, Any]]

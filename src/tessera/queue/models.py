@@ -559,7 +559,7 @@ class TaskView(Answer, frozen=True):
     layout: str | UnsetType = UNSET
     """The key order and time zones of a Python task's arguments, if `brief` does not show them."""
     route: str | UnsetType = UNSET
-    """The address of the only workers that can claim it now, if it was handed on, such as a merge worker's."""
+    """If it was handed on, the address of the only workers that can claim it, such as a merge worker's."""
 
 
 class Tasks(Listing, frozen=True):

@@ -627,6 +627,21 @@ class DependencyQuestion(Row, frozen=True):
     resumed_at: int | None
 
 
+class DroppedAttempt(Row, frozen=True):
+    """A coding task that has lost against another, and the id of the winner's task if that is stored."""
+
+    serial: int
+    winner_id: str | None
+
+
+class RoundAuthor(Row, frozen=True):
+    """The API key and the worker that ran an agent in one round of a coding task."""
+
+    serial: int
+    key_id: str | None
+    worker: str | None
+
+
 class KindCount(Row, frozen=True):
     """The number of a queue's claimable tasks of one kind."""
 

@@ -791,6 +791,30 @@ from json_each(:serials) j cross join questions q on q.serial = j.value::bigint
   left join task_inputs i on i.serial = q.serial and i.park = q.park
 where q.purpose = 'dependency' and q.park is not null;
 
+-- name: picked_rival
+-- row: Text
+-- Get the id of the attempt that has landed in place of a task, or whose pick is final.
+select r.change_id as value
+from code_changes c cross join code_changes r on r.contest = c.contest and r.change_id <> c.change_id
+  cross join tasks t on t.serial = r.serial cross join tasks o on o.serial = c.serial
+where c.serial = :serial and t.queue + 0 = o.queue + 0
+  and (r.ending = 'landed' or (r.picked_parks = t.parks and t.state + 0 < 2))
+order by r.serial limit 1;
+
+-- name: dropped_among
+-- row: DroppedAttempt
+-- List the dropped attempts among the tasks in `serials` (a JSON array).
+select c.serial, (
+  select t.task_id from code_changes r cross join tasks t on t.serial = r.serial
+  where r.contest = c.contest and r.ending = 'landed' and t.queue + 0 = o.queue + 0 order by r.serial limit 1) as winner_id
+from json_each(:serials) j cross join code_changes c on c.serial = j.value::bigint cross join tasks o on o.serial = c.serial
+where c.ending = 'dropped';
+
+-- name: round_authors
+-- row: RoundAuthor
+-- List who ran the agent in each round of the coding tasks in `serials` (a JSON array).
+select r.serial, r.key_id, r.worker from json_each(:serials) j cross join code_rounds r on r.serial = j.value::bigint;
+
 -- name: with_python_history
 -- row: Scalar
 -- List the tasks in `serials` (a JSON array) whose steps a Python task function has recorded.

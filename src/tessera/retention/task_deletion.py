@@ -8,7 +8,7 @@ and relatives were in its row. An *owner* keeps one such fact:
 - `label KEY=VALUE`: the task had this label.
 - `ancestor TASK_ID`: it was a descendant of that task.
 - `retry TASK_ID`: it was in the same lineage (chain of requeues) as that task.
-- `outcome JSON`: how a coding task ended, or `{}` if it has failed or was simply cancelled.
+- `outcome JSON`: how a coding task ended, and where its work has landed.
   `queue/state/removed_tasks.py` reads it.
 
 Why: docs/decisions/retention.md#what-is-removed-with-a-task
@@ -182,11 +182,10 @@ def _outcomes(tx: Transaction, tasks: Sequence[EndedTask]) -> Iterator[Owner]:
 
 def _remains_of(change: Change | None) -> dict[str, str | None]:
     """Return the part of a change that outlives it. It has no text of a person or an agent."""
-    if change is None or change.ending is None:
-        return {}
-    if landed := change.landed:
-        return {"landed": landed.landed, "into": landed.into, "pushed_to": landed.pushed_to}
-    return {"ending": change.ending.value}
+    remains: dict[str, str | None] = {"ending": change.ending if change else None}
+    if change and (landed := change.landed):
+        remains |= {"landed": landed.landed, "into": landed.into, "pushed_to": landed.pushed_to}
+    return remains
 
 
 def with_remains(tx: Transaction, task_ids: Iterable[str]) -> set[str]:

@@ -1,4 +1,4 @@
--- Version 56 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
+-- Version 57 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
 -- Times are integer microseconds since the Unix epoch. States, effects, wait reasons and event types are
 -- indexes into the tuples in states.py and names.py. A task's `serial` is internal, unlike its `task_id`.
 
@@ -95,7 +95,9 @@ create table tasks (
   -- A task's labels, in the format of core/text/label_text.py.
   labels text,
   -- Null unless a Python app made the task's latest claim. Then the attempts that its function allows, or 0 for the queue's.
-  app_attempts integer
+  app_attempts integer,
+  -- Null unless the task is routed to another worker's address. Then its own `uses`, or `[]` (see queue/state/routes.py).
+  own_uses text
 ) strict;
 create index tasks_due on tasks (queue, due) where due is not null;
 create index tasks_of_parent on tasks (parent, state) where parent is not null;
@@ -1288,6 +1290,42 @@ end;
 create trigger feed_item_deleted after delete on feed_items when old.is_indexed begin
   delete from search_entries where kind = 2 and position = old.cursor and owner = old.feed;
 end;
+
+-- The state of a coding task (see changes/change.py). It has no row before its first event.
+create table code_changes (
+  serial integer primary key references tasks,
+  change_id text not null,
+  phase text not null,
+  round integer not null,
+  commit_id text,
+  ending text,
+  -- For a competing attempt, the id of the first attempt.
+  contest text,
+  -- Set when the attempt is picked, to its task's `parks`. The pick ends when that task has to wait for a person.
+  picked_parks integer,
+  -- The other fields, as JSON.
+  details text not null
+) strict;
+create index code_changes_in_contest on code_changes (contest) where contest is not null;
+
+-- What the agent and the merge worker have left behind in each round. The tokens are those of the leases that reported.
+create table code_rounds (
+  serial integer not null references tasks,
+  number integer not null,
+  task_id text not null,
+  worker text,
+  key_id text,
+  agent_token integer,
+  landing_token integer,
+  submitted_at integer,
+  ended_at integer,
+  cause text,
+  why text,
+  agent text,
+  landing text,
+  output text,
+  primary key (serial, number)
+) strict;
 
 -- The built-in buckets. They have no creation time of their own.
 insert into buckets (name, description) values

@@ -1,4 +1,4 @@
--- Version 56 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
+-- Version 57 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
 -- Tables and columns match `schema.sql`, which explains more of them, except where noted.
 -- There are no foreign keys: operations check references, and `tessera verify` audits them.
 
@@ -102,7 +102,9 @@ create table tasks (
   -- A task's labels, in the format of core/text/label_text.py.
   labels text collate "C",
   -- Null unless a Python app made the task's latest claim. Then the attempts that its function allows, or 0 for the queue's.
-  app_attempts bigint
+  app_attempts bigint,
+  -- Null unless the task is routed to another worker's address. Then its own `uses`, or `[]` (see queue/state/routes.py).
+  own_uses text collate "C"
 ) with (fillfactor = 80, autovacuum_vacuum_scale_factor = 0.02, autovacuum_analyze_scale_factor = 0.05);
 create index tasks_due on tasks (queue, due) where due is not null;
 create index tasks_of_parent on tasks (parent, state) where parent is not null;
@@ -1362,6 +1364,42 @@ create trigger note_changed after delete or update of queue on notes
 
 create trigger feed_item_deleted after delete on feed_items
   for each row when (old.is_indexed = 1) execute function unindex_feed_item();
+
+-- The state of a coding task (see changes/change.py). It has no row before its first event.
+create table code_changes (
+  serial bigint primary key,
+  change_id text collate "C" not null,
+  phase text collate "C" not null,
+  round bigint not null,
+  commit_id text collate "C",
+  ending text collate "C",
+  -- For a competing attempt, the id of the first attempt.
+  contest text collate "C",
+  -- Set when the attempt is picked, to its task's `parks`. The pick ends when that task has to wait for a person.
+  picked_parks bigint,
+  -- The other fields, as JSON.
+  details text collate "C" not null
+);
+create index code_changes_in_contest on code_changes (contest) where contest is not null;
+
+-- What the agent and the merge worker have left behind in each round. The tokens are those of the leases that reported.
+create table code_rounds (
+  serial bigint not null,
+  number bigint not null,
+  task_id text collate "C" not null,
+  worker text collate "C",
+  key_id text collate "C",
+  agent_token bigint,
+  landing_token bigint,
+  submitted_at bigint,
+  ended_at bigint,
+  cause text collate "C",
+  why text collate "C",
+  agent text collate "C",
+  landing text collate "C",
+  output text collate "C",
+  primary key (serial, number)
+);
 
 insert into generation values (0);
 insert into buckets (name, description) values

@@ -58,6 +58,11 @@ queue_settings = options.combined(
         metavar="LABEL",
         help="A label, such as tenant, whose values take turns. '' turns that off.",
     ),
+    click.option(
+        "--coding-agents/--no-coding-agents",
+        default=None,
+        help="Whether its tasks are changes for coding agents.",
+    ),
 )
 TASK_HELP: Final = {
     "queue": "The name of an existing queue.",

@@ -27,7 +27,7 @@ _held: Final[WeakKeyDictionary[Context, StoredChange]] = WeakKeyDictionary()
 
 def hold(context: Context) -> StoredChange:
     """Read the change of a task that was just claimed, and limit the context to its current phase."""
-    found = context.store.code_change(context.lease.task_id)
+    found = context.store.code_change(context.lease.task_id, any_queue=True)
     handover = context.handover
     questions = [each for each in handover.questions if each.asked_at >= found.change.since]
     context.handover = replace(handover, questions=questions)

@@ -1,67 +1,75 @@
-"""Let only one of several competing attempts at the same task be merged.
+"""Let only the attempt that the user has picked be merged, of several that compete at the same task.
 
-The other attempts are its *rivals*. Each has a *landing*, the task that merges its branch. A landing first
-records in its checkpoint that it is about to move the target branch, and only then reads its rivals'
-checkpoints and the target. Of two that do so concurrently, at least one sees the other, and starts again.
+The other attempts are its *rivals*. The store has the pick. It shares no transaction with git, so the target
+branch is also searched for a rival whose worker has crashed before it could report its landing.
 
 Why: docs/decisions/team.md#attempts-compete
 """
 
 from __future__ import annotations
 
-from tessera.changes.calls import call_in
-from tessera.changes.competing_attempts import Attempts, drop
-from tessera.changes.stored import Checkpoint
+from typing import Final
+
+from msgspec.structs import replace
+
+from tessera.changes import picks, steering
+from tessera.changes.change import DROPPED_REASON, Ending
+from tessera.changes.reviews import questions
+from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, AwaitsPerson
+from tessera.changes.stored import Advance
 from tessera.core.documents import lenient
-from tessera.landing.lifecycle.outcomes import Postponed
+from tessera.core.errors import StaleLease
+from tessera.landing.lifecycle import checkpoint
+from tessera.landing.lifecycle.outcomes import NeedsApproval, Postponed
 from tessera.landing.merging.candidate import Candidate
-from tessera.landing.merging.destinations import Destination
-from tessera.queue import cancel
 from tessera.repository.git.command import Git
+
+RIVAL_SECONDS: Final = 2  # until an attempt looks again whether a rival has landed
 
 
 def group_of(candidate: Candidate) -> str:
     """Return what a branch has in common with its rivals, or "" if it is not an attempt."""
-    change = call_in(candidate.task.brief).change
-    return change.attempts[0] if change and change.attempts else ""
-
-
-def drop_if_lost(candidate: Candidate) -> Postponed | None:
-    """Return None unless a rival is known to have landed. In that case, cancel the branch's landing."""
-    return _drop(candidate) if Attempts(candidate.context.store, candidate.task).has_lost else None
+    return candidate.change.contest or ""
 
 
 def drop_if_overtaken(git: Git, candidate: Candidate, base: str) -> Postponed | None:
-    """Do as `drop_if_lost`, also if the target's commit `base` has a rival whose landing has not ended."""
-    return _drop(candidate) if _is_overtaken(git, candidate, base) else None
-
-
-def is_contested(git: Git, candidate: Candidate, destination: Destination) -> bool:
-    """Return True if a rival is moving the target, or has moved it. Call this after announcing a move."""
+    """Return None unless a rival has landed, or is in the target's commit `base`. Then drop the branch."""
     store = candidate.context.store
-    attempts = Attempts(store, candidate.task)
-    if not attempts.rivals:
-        return False
-    for landing in (rival.last for rival in attempts.rivals if rival.last.state == "leased"):
-        move = cancel.move_in(store.handover(landing.task_id).checkpoint)
-        if move and (move.task_id, move.attempt) == (landing.task_id, landing.attempts):
-            return True
-    destination.refresh()
-    return _is_overtaken(git, candidate, destination.base().commit)
+    for rival in picks.rivals(store, candidate.change):
+        rounds = store.code_change(rival.task.task_id).rounds
+        checkpoints = (rival.checkpoint, *(each.landing for each in rounds))
+        advances = filter(None, (lenient.convert(saved, Advance, key="advance") for saved in checkpoints))
+        if rival.change.landed or any(git.is_ancestor(advance.commit, base) for advance in advances):
+            steering.stop(store, candidate.change.change_id, Ending.DROPPED, DROPPED_REASON)
+            return Postponed()
+    return None
 
 
-def _is_overtaken(git: Git, candidate: Candidate, base: str) -> bool:
-    store = candidate.context.store
-    attempts = Attempts(store, candidate.task)
-    if attempts.has_won:
-        return False
-    for landing in (each for rival in attempts.rivals for each in rival.landings):
-        saved = lenient.convert(store.handover(landing.task_id).checkpoint, Checkpoint)
-        if saved and saved.advance and git.is_ancestor(saved.advance.commit, base):
-            return True
-    return attempts.has_lost
+def confirm_pick(candidate: Candidate) -> NeedsApproval | Postponed | None:
+    """Return None if the branch may land. Call this last before moving the target.
 
-
-def _drop(candidate: Candidate) -> Postponed:
-    drop(candidate.context.store, candidate.context.lease.task_id)
-    return Postponed()
+    If the user has since approved a rival, the branch asks for their review again, so that they can return to
+    it.
+    """
+    if not candidate.change.contest:
+        return None
+    context = candidate.context
+    try:
+        picked = context.store.pick_attempt(context.lease.task_id, context.lease.fencing_token).change_id
+    except StaleLease:
+        return Postponed()
+    if picked == candidate.change.change_id:
+        return None
+    review = candidate.saved_review()
+    if review is None:
+        return Postponed(RIVAL_SECONDS)
+    review = replace(review, phase=AwaitsPerson())
+    checkpoint.save(context, CHECKPOINT_KEY, review)
+    notice = f"not landed, because {picked} was picked later: {candidate.title}"
+    return NeedsApproval(
+        questions.text_for(review),
+        "review",
+        questions.subject_for(review),
+        questions.schema_for(review),
+        notice,
+    )

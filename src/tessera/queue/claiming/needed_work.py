@@ -31,7 +31,7 @@ def require_done(tx: Transaction, chosen: Iterable[TaskRow]) -> None:
 
 
 def _examine(tx: Transaction, task: TaskRow) -> tuple[list[Blocker], dict[int, str]]:
-    """Return what keeps a task from starting, and the id of each failed dependency's retry by serial."""
+    """Return what keeps a task from starting, and the id of what replaces each failed dependency."""
     dependencies: list[OutcomeRow] = tx.all("dependencies_of", serial=task.serial)
     blockers = []
     if len(dependencies) < needs.count(label_text.decode(task.labels)):
@@ -39,13 +39,16 @@ def _examine(tx: Transaction, task: TaskRow) -> tuple[list[Blocker], dict[int, s
     failed = [row for row in dependencies if row.state in FAILED]
     known = lineages.Lineages(tx, (row.serial for row in failed))
     linked = {row.serial: row.state for row in dependencies}
+    winners = tasks.winners_of(tx, {known.current(row.serial) for row in failed})
     retries = {}
     for row in failed:
         current = known.current(row.serial)
         last = next((member for member in known.members(row.serial) if member.serial == current), row)
         if linked.get(current) == DONE or not blocked_tasks.is_needed(task, row.task_id, row.serial, known):
             continue
-        if last.state in FAILED:
+        if winner_id := winners.get(current):
+            retries[row.serial] = winner_id
+        elif last.state in FAILED:
             title = handover.titles_of(tx, [row.serial])[row.serial]
             outcome = blocked_tasks.outcome_of(last.state)
             blockers.append(blocked_tasks.failure(title, row.task_id, outcome, last.task_id))
@@ -57,7 +60,7 @@ def _examine(tx: Transaction, task: TaskRow) -> tuple[list[Blocker], dict[int, s
 
 
 def _hold(serial: int, tx: Transaction, runtime: Runtime) -> int:
-    """Park a task, or let it depend on the retry of a failed dependency."""
+    """Park a task, or let it depend on the replacement of a failed dependency."""
     task: TaskRow = tx.one("task_numbered", serial=serial)
     if task.state != READY or task.due is not None:
         return 0

@@ -24,7 +24,7 @@ from tessera.queue.handover.models import AnswerQuestion, AskQuestion, ListQuest
 from tessera.queue.lifecycle import handover, leases
 from tessera.queue.limits import budgets
 from tessera.queue.models import Question
-from tessera.queue.parking import input_schema, stored_questions
+from tessera.queue.parking import input_schema, rivals, stored_questions
 from tessera.queue.rows import TIMED_OUT, QuestionRow, TaskRow
 from tessera.queue.state import tasks
 from tessera.queue.waits.questions import after_answer, write_answer
@@ -122,6 +122,8 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
             tx, runtime, caller, task, document, "answer", worker, withdraws
         )
     elif row.answer_schema is not None and not withdraws:
+        if question.purpose == "review":
+            rivals.refuse_late_pick(tx, task, document)
         input_schema.validate_input(document, row.answer_schema, "answer")
     approval = budgets.Approval(tx, task, question)
     author = worker or _name_of(tx, caller)

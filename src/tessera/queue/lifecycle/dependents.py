@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from tessera.core import needs
 from tessera.core.canonical_json import json_text
 from tessera.core.purposes import meaning_of
+from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, READY, WAITING
 from tessera.core.text import label_text
 from tessera.queue.parking import blocked_tasks
@@ -22,14 +23,27 @@ from tessera.storage.port import Transaction
 
 
 def waiting_for(tx: Transaction, task: TaskRow) -> list[TaskRow]:
-    """Return the queued and waiting tasks that depend on `task`."""
+    """Return the queued and waiting tasks that depend on `task`, unless they are routed."""
     links = tx.all("dependents_of", serials=json_text([task.serial])) if task.dependents else []
     rows = tasks.numbered(tx, (link.dependent for link in links))
-    return [row for row in rows.values() if row.state in (READY, WAITING)]
+    return [row for row in rows.values() if row.state in (READY, WAITING) and row.own_uses is None]
+
+
+def pass_on(old_id: str, new_id: str, tx: Transaction, runtime: Runtime) -> int:
+    """Let the tasks that wait for one task depend on another. Return their number."""
+    rows = tasks.tasks_by_id(tx, [old_id, new_id])
+    waiting = waiting_for(tx, rows[old_id])
+    relinking = Relinking(tx, rows[old_id], rows[new_id], waiting)
+    runtime.crash_point("settle.read")
+
+    if waiting:
+        relinking.write(tx)
+    runtime.crash_point("settle.written")
+    return len(waiting)
 
 
 class Relinking:
-    """Replaces the dependency `old` of some tasks with `new`. The constructor reads, and `write` applies it."""
+    """Replaces the dependency `old` of some tasks with `new`. The constructor only reads."""
 
     def __init__(self, tx: Transaction, old: TaskRow, new: TaskRow, dependents: Sequence[TaskRow]) -> None:
         self._old = old

@@ -26,7 +26,7 @@ from tessera.queue.lifecycle import handover
 from tessera.queue.lifecycle.endings import PARENT_ENDED
 from tessera.queue.lineage.links import Links, Prerequisite, takes_successor, waiters_of
 from tessera.queue.lineage.step_history import Cleanups, Plan, plans_of, predates_plans
-from tessera.queue.parking import blocked_tasks
+from tessera.queue.parking import blocked_tasks, rivals
 from tessera.queue.rows import TaskRow
 from tessera.queue.state import briefs, new_tasks, routes, tasks, titles
 from tessera.queue.state.transitions import NewTask
@@ -101,6 +101,7 @@ class Selection:
         self._briefs: dict[int, briefs.Brief] = {}
         self._titles: dict[int, str] = {}
         self._awaiting: set[int] = set()  # the sources that were waiting for a message or for budget
+        self._dropped: set[int] = set()  # the sources that have lost against a competing attempt
         self._keys = new_tasks.Inheritance(tx)
         self.cleanups = Cleanups(tx, self.links)
         self._load(row.serial for row in named)
@@ -162,6 +163,8 @@ class Selection:
         source = self.current(task)
         require_task_access(self._caller, tasks.queue_of(self._tx, source).name, source.kind)
         may_start(self._caller, source.effect)
+        if source.serial in self._dropped:
+            raise InvalidState(rivals.NOT_RETRIED)
         brief = self._briefs.get(source.serial)
         if brief is None:
             raise InvalidState("the task's stored input (`brief`) is damaged: enqueue the task again")
@@ -357,6 +360,7 @@ class Selection:
                 self._plans |= plans_of(self._tx, [self.links.with_history(row).serial for row in sources])
             self._briefs |= briefs.each_intact(self._tx, sources)
             self._titles |= handover.stored_titles(self._tx, [row.serial for row in sources])
+            self._dropped.update(tasks.winners_of(self._tx, (row.serial for row in sources)))
             delayed = (row.serial for row in sources if row.state == CANCELLED and row.not_before)
             self._awaiting |= suspensions.suspended(self._tx, delayed)
             lineages = self.links.lineages

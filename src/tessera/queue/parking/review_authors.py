@@ -1,7 +1,7 @@
 """Stop the author of a code change from approving or rejecting that change.
 
 A code change is the result of one or more tasks. Its authors are the API keys and workers that submitted
-those results.
+those results, or ran an agent in any round of those tasks.
 
 The subject of a review question has the ids of the tasks under review.
 Every answer to such a question is checked here, whichever interface it comes from.
@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from tessera.access.grants import Caller
+from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden
 from tessera.core.locations.git_layout import is_agents_process
 from tessera.core.names import EVENT_TYPES
@@ -71,14 +72,20 @@ def _from_agent() -> Forbidden:
 def _authors(
     tx: Transaction, parked: TaskRow, task_ids: list[str]
 ) -> Iterator[tuple[str | None, str | None]]:
-    """Yield the (API key id, worker name) that submitted each completed task in `task_ids`.
+    """Yield the (API key id, worker name) that has worked on each task in `task_ids`.
 
     `parked` is the task that is waiting for a review of their work. If a submitter is no longer in the event
     log, the API key that requested the review is yielded instead, with no worker name.
     """
     last = tx.one("last_seq").value or 0
-    for task in tasks.tasks_by_id(tx, task_ids).values():
-        if task.state != DONE:
+    reviewed = tasks.tasks_by_id(tx, task_ids).values()
+    rounds = tx.all(
+        "round_authors", serials=json_text(sorted({parked.serial, *(task.serial for task in reviewed)}))
+    )
+    yield from ((row.key_id, row.worker) for row in rounds)
+    with_rounds = {row.serial for row in rounds}
+    for task in reviewed:
+        if task.state != DONE or task.serial in with_rounds:
             continue
         first = event_log.first_event_at(tx, task.updated_at, last)
         until = first + EVENTS_SCANNED_MAX

@@ -18,7 +18,7 @@ from tessera.core.purposes import Purpose, Subject, meaning_of
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
 from tessera.queue.lifecycle import overdue
-from tessera.queue.parking import input_schema, review_authors
+from tessera.queue.parking import input_schema, review_authors, rivals
 from tessera.queue.rows import ParkQuestion, TaskRow
 from tessera.queue.state import tasks, transitions
 from tessera.storage.port import Overdue, Transaction
@@ -102,6 +102,7 @@ def resumption(
         purpose, subject = meaning_of(question.purpose, question.subject)
         if purpose == "review":
             review_authors.refuse(tx, caller, worker, task, subject.get("tasks", "").split())
+            rivals.refuse_late_pick(tx, task, document)
         input_schema.validate_input(document, schema.value, where)
     return Resumption(
         task, transitions.started(task, tx.now), document, question.question_id, stored is not None

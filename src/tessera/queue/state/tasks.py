@@ -139,7 +139,7 @@ def named(tx: Transaction, task_ids: Iterable[str | None]) -> dict[str, NamedTas
 
 
 def replacements(tx: Transaction, dependencies: Iterable[NamedTask]) -> dict[str, NamedTask]:
-    """Map the id of each requeued task or duplicate in `dependencies` to the task that has replaced it.
+    """Map the id of each requeued task, duplicate or dropped attempt to the task that has replaced it.
 
     A task that depends on a failed task can then wait for the replacement instead.
     """
@@ -151,7 +151,20 @@ def replacements(tx: Transaction, dependencies: Iterable[NamedTask]) -> dict[str
     for serial, survivor in lineages.survivors(tx, cancelled.values()).items():
         replacement_ids[serial] = lineages.current(tx, survivor).task_id
     rows = named(tx, replacement_ids.values())
+    latest = {serial: rows[task_id].serial for serial, task_id in replacement_ids.items()}
+    if winners := winners_of(tx, {*old, *latest.values()}):
+        replacement_ids |= {
+            serial: winner for serial in old if (winner := winners.get(latest.get(serial, serial)))
+        }
+        rows = named(tx, replacement_ids.values())
     return {old[serial].task_id: rows[task_id] for serial, task_id in replacement_ids.items()}
+
+
+def winners_of(tx: Transaction, serials: Iterable[int]) -> dict[int, str | None]:
+    """Map the serial of each dropped attempt among some coding tasks to the id of the one that has landed."""
+    wanted = sorted(serials)
+    rows = tx.all("dropped_among", serials=json_text(wanted)) if wanted else []
+    return {row.serial: row.winner_id for row in rows}
 
 
 def get_queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
@@ -418,7 +431,7 @@ def view_with(tx: Transaction, task: TaskRow, brief: briefs.Brief | None) -> Tas
 
 
 def views(tx: Transaction, rows: Sequence[TaskRow]) -> list[TaskView]:
-    """Convert the rows of tasks that are not durable to their API models, without inputs, in a few queries."""
+    """Convert the rows of non-durable tasks to their API models, without inputs, in a few queries."""
     ids = {task.serial: task.task_id for task in rows}
     named_serials = {serial for task in rows for serial in (task.parent, task.requeued_from) if serial}
     ids |= {serial: task.task_id for serial, task in numbered(tx, named_serials - ids.keys()).items()}

@@ -13,6 +13,8 @@ select column1 as name, column2 as number from (values
   ('task_keys', (select count(*) from task_keys where serial in integers(:serials))),
   ('unique_keys', (select count(*) from unique_keys where serial in integers(:serials))),
   ('progress', (select count(*) from progress where serial in integers(:serials))),
+  ('code_changes', (select count(*) from code_changes where serial in integers(:serials))),
+  ('code_rounds', (select count(*) from code_rounds where serial in integers(:serials))),
   ('park_schemas', (select count(*) from park_schemas where serial in integers(:serials))),
   ('results', (select count(*) from results where serial in integers(:serials))),
   ('task_inputs', (select count(*) from task_inputs where serial in integers(:serials))),
@@ -65,6 +67,14 @@ delete from unique_keys where serial in integers(:serials);
 -- name: remove_progress
 -- Delete the rows of the tasks in `serials` (a JSON array).
 delete from progress where serial in integers(:serials);
+
+-- name: remove_code_changes
+-- Delete the rows of the tasks in `serials` (a JSON array).
+delete from code_changes where serial in integers(:serials);
+
+-- name: remove_code_rounds
+-- Delete the rows of the tasks in `serials` (a JSON array).
+delete from code_rounds where serial in integers(:serials);
 
 -- name: remove_park_schemas
 -- Delete the rows of the tasks in `serials` (a JSON array).
