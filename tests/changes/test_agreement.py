@@ -2,227 +2,249 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
 import pytest
 from rich.console import Console
 
+import tessera
 from tessera import Tessera
-from tessera.changes import cards
-from tessera.changes.chains import Status
-from tessera.changes.lookups import chain_of, facts_of
-from tessera.changes.sent_rounds import sent_state
-from tessera.changes.state import FINAL_STAGES, Stage, State, state_of
-from tessera.changes.stored import Accepted, Awaited, Refused
+from tessera.changes import cards, steering
+from tessera.changes.change import Ending, Work
+from tessera.changes.events import Accepted, Merged, Stopped, Submitted
+from tessera.changes.lookups import facts_of
+from tessera.changes.state import FINAL_STAGES, FINISHED, Stage, State, Status, state_of
+from tessera.changes.stored import Awaited, Landed
 from tessera.cli.common.text_layout import VIEWS
 from tessera.cli.monitoring import top_screen
 from tessera.cli.monitoring.dashboard import Dashboard, read_dashboard
-from tessera.landing.dependencies.task_status import is_success
-from tessera.landing.lifecycle import resolution
+from tessera.cli.monitoring.job_rows import stage_word
+from tessera.landing.dependencies.task_status import is_success, of_queue
 from tessera.landing.merging import branch_check
 from tessera.models import TaskRef
 from tessera.repository import blockers
-from tessera.repository.git.worktrees import name_of
 from tessera.team.lead.blocking_delegation import Delegation
-from tessera.team.supervisor import cleanup, report
 from tests.changes.board_queries import read
+from tests.cli.conftest import Cli
 from tests.support.team.reports import report_lines
 from tests.support.team_store import SampleTeam, fill
 
-QUEUE = "shop-issue"  # so that the task's id is that of an issue
+QUEUE = "shop"
 TASK = f"{QUEUE}-1"
-LANDING = f"land:{QUEUE}-1"
 SETUP: dict[str, Any] = {"purpose": "problem", "subject": {"kind": "setup"}}
-EVENTS: dict[str, Callable[[SampleTeam], object]] = {
-    "start": lambda team: team.start(TASK),
-    "ask": lambda team: team.ask(TASK, "Which one?"),
-    "block": lambda team: (
-        team.store.ask(TASK, 1, "No disk", **SETUP),
-        team.store.release(TASK, 1),
-    ),
-    "fail": lambda team: team.fail(TASK, "It broke."),
-    "cancel": lambda team: team.store.cancel(TASK, "No."),
-    "dismiss": lambda team: team.store.dismiss_tasks([TASK]),
-    "retry": lambda team: team.store.requeue(TASK),
-    "close-issue": lambda team: team.store.note("Closed.", TASK, kind="issue_closed"),
-    "change-nothing": lambda team: team.submit(TASK, {"answer": "", "branch": None}),
-    "finish": lambda team: team.finish(TASK),
-    "land": lambda team: team.land(TASK),
-    "send-back": lambda team: team.send_back(TASK, "It conflicts."),
-    "await-review": lambda team: team.ask_for_review(TASK),
-    "await-acceptance": lambda team: team.ask_for_acceptance(TASK),
-    "publish": lambda team: team.publish(TASK, Awaited.REVIEW),
-    "await-ci": lambda team: team.publish(TASK, Awaited.CI),
-    "accept": lambda team: team.submit(LANDING, Accepted("maintainer")),
-    "refuse": lambda team: team.submit(LANDING, Refused("branch", "A long reason. " * 2_000)),
-    "fail-landing": lambda team: team.fail(LANDING, "It broke."),
-    "cancel-landing": lambda team: team.store.cancel(LANDING, "No."),
-    "retry-landing": lambda team: team.store.requeue(LANDING),
-    "redo": lambda team: team.store.enqueue(queue=QUEUE, kind="code", brief={}, task_id=f"again1:{TASK}"),
-    "reject-review": lambda team: team.end_review(LANDING, Refused("branch", "No.")),
-    "rework-nothing": lambda team: team.change_nothing(team.start(f"again1:{TASK}")),
-    "land-rework": lambda team: team.land(team.start(f"again1:{TASK}")),
+
+
+def answer(team: SampleTeam, task_id: str) -> None:
+    (asked,) = team.store.questions(task_id, open=True).questions
+    team.store.answer(asked.question_id, {"commit": asked.subject["commit"], "decision": "approve"})
+
+
+# Each gets the id of the change's newest task.
+EVENTS: dict[str, Callable[[SampleTeam, str], object]] = {
+    "start": SampleTeam.start,
+    "ask": lambda team, task: team.ask(task, "Which one?"),
+    "block": lambda team, task: (team.store.ask(task, 1, "No disk", **SETUP), team.store.release(task, 1)),
+    "fail": lambda team, task: team.fail(task, "It broke."),
+    "cancel": lambda team, task: team.store.cancel(task, "No."),
+    "dismiss": lambda team, task: team.store.dismiss_tasks([task]),
+    "retry": lambda team, task: steering.retry(team.store, TASK, "", "ann"),
+    "redo": lambda team, task: steering.redo(team.store, TASK, "Try harder.", "ann"),
+    "withdraw": lambda team, task: steering.stop(team.store, task, Ending.WITHDRAWN, "Closed."),
+    "drop": lambda team, task: steering.stop(team.store, task, Ending.DROPPED, "Another was picked."),
+    "answer-only": SampleTeam.answer_only,
+    "keep": lambda team, task: team.report(task, Submitted(Work("b", "abcd"), lands=False), {}),
+    "change-nothing": SampleTeam.change_nothing,
+    "hand-on": SampleTeam.hand_on,
+    "take": SampleTeam.take,
+    "finish": SampleTeam.finish,
+    "await-reviewer": lambda team, task: team.finish(task, awaits_reviewer=True),
+    "land": SampleTeam.land,
+    "merge": lambda team, task: team.report(task, Merged(Landed("abcd", "main", "b"))),
+    "send-back": lambda team, task: team.send_back(task, "It conflicts."),
+    "await-review": SampleTeam.ask_for_review,
+    "approve": answer,
+    "reject": lambda team, task: team.reject(task, "No."),
+    "await-acceptance": SampleTeam.ask_for_acceptance,
+    "publish": lambda team, task: team.publish(task, Awaited.REVIEW),
+    "await-ci": lambda team, task: team.publish(task, Awaited.CI),
+    "accept": lambda team, task: team.report(task, Accepted("maintainer")),
+    "refuse": lambda team, task: team.report(task, Stopped(Ending.REJECTED, "Not needed.")),
 }
-# The events, the board's column, the status, the state as a dependency, and the exit code.
+# The events, the board's column, the status, and the exit code of `tessera up`.
 STATES = [
-    ("", "queued", "to do", "UNFINISHED", 1),
-    ("start", "working", "to do", "UNFINISHED", 1),
-    ("start ask", "needs-you", "waiting", "UNFINISHED", 1),
-    ("start block", "blocked", "blocked", "UNFINISHED", 1),
-    ("start fail", "failed", "failed", "FAILED", 1),
-    ("start fail dismiss", "cancelled", "dismissed", "FAILED", 0),
-    ("start fail close-issue", "cancelled", "cancelled", "FAILED", 0),
-    ("start fail retry", "queued", "to do", "UNFINISHED", 1),
-    ("start fail redo land-rework", "landed", "landed", "LANDED", 0),
-    ("cancel", "cancelled", "cancelled", "FAILED", 0),
-    ("cancel redo", "queued", "to do", "UNFINISHED", 1),
-    ("start change-nothing", "unchanged", "finished without changes", "DONE", 0),
-    ("start await-acceptance", "needs-you", "waiting", "LANDING", 1),
-    ("start await-review", "needs-you", "waiting", "LANDING", 1),
-    ("start publish", "needs-you", "waiting", "LANDING", 1),
-    ("start await-ci", "checking", "waiting", "LANDING", 1),
-    ("start finish", "checking", "to do", "LANDING", 1),
-    ("start finish accept", "unchanged", "finished without changes", "DONE", 0),
-    ("start finish refuse", "rejected", "rejected", "FAILED", 1),
-    ("start await-review reject-review", "rejected", "rejected", "FAILED", 1),
-    ("start await-review cancel-landing", "cancelled", "cancelled", "FAILED", 0),
-    ("start finish refuse close-issue", "cancelled", "cancelled", "FAILED", 0),
-    ("start finish fail-landing", "failed", "failed", "FAILED", 1),
-    ("start finish fail-landing retry-landing", "checking", "to do", "LANDING", 1),
-    ("start finish cancel-landing", "cancelled", "cancelled", "FAILED", 0),
-    ("start send-back", "queued", "to do", "UNFINISHED", 1),
-    ("start send-back land-rework", "landed", "landed", "LANDED", 0),
-    ("start land", "landed", "landed", "LANDED", 0),
-    ("start land redo", "queued", "to do", "UNFINISHED", 1),
-    ("start land redo rework-nothing", "landed", "landed", "LANDED", 0),
-    ("start fail redo rework-nothing", "unchanged", "finished without changes", "DONE", 0),
+    ("", "queued", "to do", 1),
+    ("start", "working", "to do", 1),
+    ("start ask", "needs-you", "waiting", 1),
+    ("start block", "blocked", "blocked", 1),
+    ("start fail", "failed", "failed", 1),
+    ("start fail dismiss", "cancelled", "dismissed", 0),
+    ("start fail withdraw", "cancelled", "cancelled", 0),
+    ("start fail retry", "queued", "to do", 1),
+    ("start fail redo start land", "landed", "landed", 0),
+    ("start fail redo start change-nothing", "unchanged", "finished without changes", 0),
+    ("cancel", "cancelled", "cancelled", 0),
+    ("cancel redo", "queued", "to do", 1),
+    ("start answer-only", "unchanged", "finished without changes", 0),
+    ("start keep", "returned", "left on its branch", 0),
+    ("start hand-on", "queued", "to do", 1),
+    ("start await-acceptance", "needs-you", "waiting", 1),
+    ("start await-reviewer", "in-review", "to do", 1),
+    ("start await-review", "needs-you", "waiting", 1),
+    ("start await-review approve", "queued", "to do", 1),
+    ("start await-review approve take", "checking", "to do", 1),
+    ("start await-review reject", "rejected", "rejected", 1),
+    ("start await-review cancel", "cancelled", "cancelled", 0),
+    ("start await-review drop", "cancelled", "cancelled", 0),
+    ("start await-review redo", "queued", "to do", 1),
+    ("start publish", "needs-you", "waiting", 1),
+    ("start await-ci", "checking", "waiting", 1),
+    ("start finish", "checking", "to do", 1),
+    ("start finish accept", "unchanged", "finished without changes", 0),
+    ("start finish refuse", "rejected", "rejected", 1),
+    ("start finish fail", "failed", "failed", 1),
+    ("start finish fail retry", "queued", "to do", 1),
+    ("start finish fail retry take merge", "landed", "landed", 0),
+    ("start finish cancel", "cancelled", "cancelled", 0),
+    ("start send-back", "queued", "to do", 1),
+    ("start send-back start finish fail", "failed", "failed", 1),
+    ("start send-back start land", "landed", "landed", 0),
+    ("start land", "landed", "landed", 0),
 ]
 
 
-def figures(store: Tessera) -> str:
-    """Return the overview page's figures in the words of `status`."""
-    states = read(store, cards.board, cards.AskBoard(0)).states
-    return f"{states['leased']} running, {states['ready']} queued, {states['dead']} failed"
+@pytest.fixture
+def cli(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cli:
+    monkeypatch.chdir(tmp_path)
+    return Cli(str(tmp_path / "store.db"))
+
+
+@pytest.fixture
+def store(cli: Cli) -> Iterator[Tessera]:
+    with tessera.open(cli.env["TESSERA_STORE"], create=True) as store:
+        yield store
 
 
 def test_every_state_is_covered() -> None:
-    """The summary omits replaced tasks. Only a workflow's calls are returned.
-
-    The commands call both an agent's review and a check "landing".
-    """
-    assert {row[1] for row in STATES} == set(Stage) - {Stage.RETURNED, Stage.IN_REVIEW}
+    """Reports omit replaced changes."""
+    assert {row[1] for row in STATES} == set(Stage)
     from_git = {Status.MISSING, Status.UNKNOWN}  # see `team/supervisor/test_target_check.py`
-    assert {row[2] for row in STATES} == set(Status) - from_git - {Status.REPLACED, Status.RETURNED}
+    assert {row[2] for row in STATES} == set(Status) - from_git - {Status.REPLACED}
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize(("events", "stage", "status", "state", "code"), STATES)
-def test_all_views_agree(store: Tessera, events: str, stage: str, status: str, state: str, code: int) -> None:
+@pytest.mark.parametrize(("events", "stage", "status", "code"), STATES)
+def test_all_views_agree(cli: Cli, store: Tessera, events: str, stage: str, status: str, code: int) -> None:
     team = SampleTeam(store, QUEUE)
     team.add("Fix it")
     for event in events.split():
-        EVENTS[event](team)
+        EVENTS[event](team, store.code_change(TASK).task.task_id)
 
     board = read(store, cards.board, cards.AskBoard(1))
-    tasks = report.tasks_of(store, QUEUE)
+    tasks = of_queue(store, QUEUE)
     assert {name: count for name, count in board.counts.items() if count} == {stage: 1}
     assert report_lines(store, QUEUE)[-1].startswith(f"{QUEUE}: 1 {status}")
     dashboard = read_dashboard(store)
     for view in (VIEWS[Dashboard](dashboard), dashboard.plain()):
         headline, totals, *_ = view.plain().splitlines()
-        assert headline.startswith(figures(store))
+        assert f"{int(stage == 'failed')} failed" in headline
         assert totals == f"{QUEUE}: 1 {status}"
     assert is_success(tasks, [TASK], "") is (code == 0)
-    assert resolution.resolve(store, TASK).state.name == state
+    (job,) = store.team_jobs(TASK).jobs
+    assert [(each.task_id, each.stage) for each in job.tasks] == [
+        (TASK, "done" if "answer-only" in events else stage)
+    ]
+    assert stage_word(stage) in cli("tasks", "show", TASK).stdout.splitlines()[0]
+    cli("tasks", "wait", TASK, "--timeout", "0", code=0 if status in FINISHED else 1)
 
     (card,) = board.cards[Stage(stage)]
     (task,) = tasks
-    if "fail redo" not in events and "fail close-issue" not in events:  # these leave a task undismissed
-        reported = read_dashboard(store, with_report=True)
-        assert bool(task.state.need) is bool(reported.status.attention or reported.reviews)
+    reported = read_dashboard(store, with_report=True)
+    assert bool(task.state.need) is bool(reported.status.attention or reported.reviews)
     assert replace(card.position.state, question=None) == replace(task.state, question=None)
     assert (card.position.ask and card.position.ask.question_id) == (
         task.state.question and task.state.question.question_id
     )
-    if "close-issue" not in events:  # a lead's task has no issue
-        assert_lead_agrees(store, task.state)
+    assert_lead_agrees(store, task.state)
+    dependent = store.task(store.enqueue(queue=QUEUE, kind="code", brief={}, needs=[card.last_id]))
+    assert (dependent.state == "ready") is (status in FINISHED)
 
 
 def assert_lead_agrees(store: Tessera, state: State) -> None:
-    chain = chain_of(store, TASK)
+    found = store.code_change(TASK)
     progress = Delegation(store, [QUEUE], is_running=True).progress(TASK)
-    assert state_of(chain, facts_of(store, chain)) == state
+    assert state_of(found.change, facts_of(store, found)) == state
     assert progress.finished is (state.stage in FINAL_STAGES)
     assert bool(progress.user_action) is (state.question is not None)
     if progress.finished:
         assert progress.status == state.status
-    if progress.finished and state.status is not Status.DISMISSED:  # a lead still learns of that failure
-        assert sent_state(chain) == state.counted_as
 
 
 def test_a_rejection_fails_only_the_run_in_which_it_happens(store: Tessera) -> None:
     team = SampleTeam(store, QUEUE)
-    team.submit(team.finish(team.start(team.add("Fix it"))), Refused("branch", "Not needed."))
+    EVENTS["refuse"](team, team.finish(team.start(team.add("Fix it"))))
 
-    assert is_success(report.tasks_of(store, QUEUE), [TASK], since="9999")
-    assert figures(store) == "0 running, 0 queued, 0 failed"
+    assert is_success(of_queue(store, QUEUE), [TASK], since="9999")
+    assert read_dashboard(store).headline.startswith("0 running, 0 queued, 0 failed")
     assert "Rejected (1)" in report_lines(store, QUEUE)
 
 
-def test_a_follow_up_that_changes_nothing_keeps_the_commit_and_the_diff(store: Tessera) -> None:
+@pytest.mark.parametrize(
+    ("events", "status"),
+    [
+        ("change-nothing", "finished without changes"),
+        ("cancel", "cancelled"),
+        ("finish refuse", "rejected"),
+        ("fail dismiss", "dismissed"),
+    ],
+)
+def test_a_change_stays_landed_whatever_becomes_of_its_follow_up(
+    cli: Cli, store: Tessera, events: str, status: str
+) -> None:
     team = SampleTeam(store, QUEUE)
     team.land(team.start(team.add("Fix it")))
-    before = Delegation(store, [QUEUE], is_running=True).progress(TASK)
-    EVENTS["redo"](team)
-    EVENTS["rework-nothing"](team)
+    redone = cli("retry", TASK, "-m", "Try harder.")
+    follow_up = redone.stdout.strip()
+    for event in ("start", *events.split()):
+        EVENTS[event](team, follow_up)
 
     found = read(store, cards.details, TaskRef(TASK))
-    after = Delegation(store, [QUEUE], is_running=True).progress(TASK)
-    (task,) = report.tasks_of(store, QUEUE)
-    assert found.work.diff.file_count == 2
-    assert found.work.answer == after.answer == "Nothing needs to change."
-    assert found.card.landed.landed == task.landed.landed == after.commit == before.commit
-    assert resolution.resolve(store, TASK).landed == task.landed
-
-
-@pytest.mark.parametrize("ending", ["cancelled", "rejected", "dismissed"])
-def test_a_stopped_follow_up_leaves_the_change_landed(store: Tessera, ending: str) -> None:
-    team = SampleTeam(store, QUEUE)
-    team.land(team.start(team.add("Fix it")))
-    again = team.start(str(EVENTS["redo"](team)))
-    if ending == "cancelled":
-        store.cancel(again, "No.")
-    elif ending == "rejected":
-        team.submit(team.finish(again, diff=""), Refused("branch", "No."))
-    else:
-        store.dismiss_tasks([team.fail(again, "It broke.")])
-
-    found = read(store, cards.details, TaskRef(TASK))
-    assert (found.card.position.stage, found.card.position.note) == ("landed", f"Its follow-up was {ending}")
+    assert (found.card.position.stage, found.card.followed_by) == ("landed", follow_up)
     assert (found.card.landed.into, found.work.diff.file_count) == ("main", 2)
-    assert report_lines(store, QUEUE)[-1].startswith(f"{QUEUE}: 1 landed")
-    assert Delegation(store, [QUEUE], is_running=True).progress(TASK).status == ending  # of what it has asked
-
-    repository = mock.Mock()
-    repository.checkout.task_branches.return_value = [f"tessera/{name_of(again)}/1"]
-    (task,) = report.tasks_of(store, QUEUE)
-    cleanup.delete_landed(store, repository, [task])
-    assert (task.status, repository.branches.delete.call_count) == (ending, 0)  # its branch is unmerged
+    assert read(store, cards.details, TaskRef(follow_up)).card.follows == TASK
+    assert report_lines(store, QUEUE)[-1].startswith(f"{QUEUE}: 1 landed, 1 {status}")
+    assert f"follow-up of {TASK}" in redone.stderr
+    assert follow_up in cli("tasks", "show", TASK).stdout
+    cli("tasks", "wait", TASK)
+    assert Delegation(store, [QUEUE], is_running=True).progress(TASK).status == status  # of what it has asked
 
 
-def test_a_dependent_of_unlanded_work_and_the_poller_are_not_counted_as_ready(store: Tessera) -> None:
+def test_a_dependent_of_unlanded_work_and_the_poller_are_not_counted_as_queued(store: Tessera) -> None:
     team = SampleTeam(store, QUEUE)
-    team.publish(team.start(team.add("First")), Awaited.REVIEW)
+    team.ask_for_review(team.start(team.add("First")))
     team.add("Second", [TASK])
     store.define_queue(f"{QUEUE}.forge")
     store.enqueue(queue=f"{QUEUE}.forge", kind="poll", brief={})
     headline = read_dashboard(store).headline
-    assert figures(store) == "0 running, 0 queued, 0 failed"
-    assert headline.startswith(figures(store))
+    assert headline.startswith("0 running, 0 queued, 2 waiting, 0 failed")
     assert headline.endswith(": 2 waiting")
+
+
+def test_the_merge_workers_claims_are_not_shown_as_attempts(cli: Cli, store: Tessera) -> None:
+    team = SampleTeam(store, QUEUE)
+    team.hand_on(team.start(team.send_back(team.start(team.add("Fix it")), "It conflicts.")))
+    for _ in range(3):
+        store.release(TASK, team.take(TASK))
+
+    shown = " ".join(cli("tasks", "show", TASK).stdout.split())
+    assert "tried 2 rounds" in shown.replace(":", "")
+    assert "attempt" not in shown
+    labels = [line[22:37].strip() for line in cli("logs", TASK, "--no-transcript").stdout.splitlines()]
+    wanted = ["started", "agent done", "landing started"]
+    assert [each for each in labels if each in (*wanted, "sent back")] == [*wanted, "sent back", *wanted]
 
 
 def test_status_and_top_fit_80_columns(store: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -234,7 +256,6 @@ def test_status_and_top_fit_80_columns(store: Tessera, monkeypatch: pytest.Monke
         status = VIEWS[Dashboard](dashboard).plain()
         console.print(top_screen.body(dashboard, "", 80)[0])
     assert max(map(len, status.splitlines())) <= 80
-    assert status.startswith(figures(store))
     for screen in (status, top.get()):
         assert "#211 waiting for review: Paginate the invoice API" in screen
 

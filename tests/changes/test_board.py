@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
-
 import pytest
 
 from tessera.changes import cards, loading
+from tessera.changes.change import Ending, Work
+from tessera.changes.events import Merged, SentBack, Stopped, Submitted
 from tessera.changes.names import JOIN_KIND
+from tessera.changes.stored import Landed
+from tessera.core.names import CALL_KIND, LANDING_KIND
 from tessera.landing.dependencies import task_status
 from tessera.library import Tessera
 from tessera.queue import dashboard_queries
@@ -16,7 +17,6 @@ from tessera.queue.models import TaskRef
 from tessera.testing import World
 from tests.changes.board_queries import read
 from tests.monitoring.alerts.rules import poll_once
-from tests.support.team.fixtures import REAL_POPEN
 from tests.support.team_store import SampleTeam, fill
 
 
@@ -29,33 +29,33 @@ def stages(store: Tessera, queue: str | None = None) -> dict[str, list[str]]:
 def test_the_board_agrees_with_the_summary_and_keeps_teams_apart(store: Tessera) -> None:
     fill(store)
     other = SampleTeam(store, "docs")
-    other.submit(other.start(other.add("Look around\nChange nothing.")), {"answer": "Fine.", "branch": None})
+    other.answer_only(other.start(other.add("Look around\nChange nothing.")))
 
     summary = task_status.of_queue(store, "tasks")
     board = read(store, cards.board, cards.AskBoard(100, "tasks"))
     assert {card.task_id: card.last_id for found in board.cards.values() for card in found} == {
-        task.task_ids[0]: task.last.task_id for task in summary
+        task.change_id: task.task.task_id for task in summary
     }
     assert (board.counts["landed"], board.total, board.queues) == (8, 24, ["docs", "tasks"])
     assert stages(store, "docs") == {"unchanged": ["Look around"]}
     assert read(store, cards.board, cards.AskBoard(0)).total == 25
-    found = read(store, cards.details, TaskRef(task_id="again1:tasks-18"))
+    found = read(store, cards.details, TaskRef(task_id="tasks-18"))
     assert (found.card.task_id, found.card.sent_back) == ("tasks-18", 1)
 
 
 def test_a_dependent_is_blocked_until_the_work_has_landed(store: Tessera) -> None:
-    """The store already counts it as ready, also behind a join."""
+    """Its card names that work, also behind a join."""
     workers = SampleTeam(store, "tasks")
     first = workers.start(workers.add("First"))
     join = store.enqueue(queue="tasks", kind=JOIN_KIND, brief={}, depends_on=[first])
     workers.add("Direct", [first])
     joined = workers.add("Joined", [join])
-    landing = workers.finish(first)
+    workers.finish(first)
     assert stages(store) == {"blocked": ["Direct", "Joined"], "checking": ["First"]}
     assert [each.title for each in read(store, cards.details, TaskRef(task_id=joined)).card.waits_for] == [
         "First"
     ]
-    workers.submit(landing, {"landed": "5d1c0e7", "into": "main", "branch": "first"})
+    workers.report(first, Merged(Landed("5d1c0e7", "main", "first")))
     assert stages(store) == {"queued": ["Direct"], "blocked": ["Joined"], "landed": ["First"]}
 
 
@@ -73,12 +73,12 @@ def test_a_task_that_another_blocks_asks_no_question(store: Tessera, world: Worl
     assert stages(store) == {"blocked": ["Blocked"], "needs-you": ["Asking"], "cancelled": ["Dropped"]}
 
 
-def test_landings_of_earlier_releases_and_of_other_workers_are_understood(store: Tessera) -> None:
+def test_the_merge_workers_problems_and_checkpoints_are_understood(store: Tessera) -> None:
     workers = SampleTeam(store, "tasks")
-    landing = workers.finish(workers.start(workers.add("In the way")))
-    store.ask(landing, 1, "a.txt has changes.", purpose="problem", subject={"kind": "checkout"})
-    landing = workers.finish(workers.start(workers.add("Refused")))
-    workers.submit(landing, {"landed": None, "branch": "refused", "why": "a person has refused it"})
+    task_id = workers.finish(workers.start(workers.add("In the way")))
+    store.ask(task_id, 2, "a.txt has changes.", purpose="problem", subject={"kind": "checkout"})
+    task_id = workers.finish(workers.start(workers.add("Refused")))
+    workers.report(task_id, Stopped(Ending.REJECTED, "a person has refused it"))
     workers.finish(workers.start(workers.add("Odd")), review=["unknown"])
     workers.finish(workers.start(workers.add("Unread")), awaits_reviewer=True)
     expected = {
@@ -103,10 +103,26 @@ def test_a_truncated_board_says_so_and_has_whole_cards(
     assert (board.is_complete, board.cards["working"][0].last_id) == (False, again)
 
 
-def test_a_claim_loads_only_what_it_needs_to_follow_a_change(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(subprocess, "Popen", REAL_POPEN)  # a fork has already imported everything
-    program = "import sys, tessera.queue.claiming.needed_work; print(*sys.modules)"
-    loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    assert not {"tessera.library", "tessera.changes.state", "tessera.changes.lookups"} & {
-        *loaded.stdout.split()
-    }
+def test_a_workflows_calls_and_landings_of_one_piece_of_work_share_a_card(store: Tessera) -> None:
+    SampleTeam(store, "tasks")
+    store.define_queue("tasks.landing")
+
+    def run(queue: str, kind: str, task_id: str, brief: dict[str, object], event: object) -> None:
+        store.enqueue(queue=queue, kind=kind, task_id=task_id, brief=brief)
+        token = store.claim(queue, "w").fencing_token
+        store.advance_code_change(task_id, event, fencing_token=token, output={"answer": "Done."})
+
+    submitted = Submitted(Work("b", "abcd"), lands=False)
+    run("tasks", CALL_KIND, "call", {"do": "Fix it"}, submitted)
+    assert stages(store) == {"returned": ["Fix it"]}
+    run("tasks.landing", LANDING_KIND, "first", {"task": "call"}, SentBack("It conflicts."))
+    run(
+        "tasks",
+        CALL_KIND,
+        "repair",
+        {"not_landed": store.results("first")[0].output["not_landed"]},
+        submitted,
+    )
+    run("tasks.landing", LANDING_KIND, "second", {"task": "repair"}, Merged(Landed("abcd", "main", "b")))
+
+    assert stages(store) == {"landed": ["Fix it"]}

@@ -8,10 +8,12 @@ from pathlib import Path
 import pytest
 
 import tessera
+from tessera.changes.events import SentBack
 from tessera.cli.tasks import timeline
 from tessera.library import Tessera
 from tessera.testing import World
 from tests.cli.conftest import Cli
+from tests.support.team_store import SampleTeam
 
 
 def types(cli: Cli, *words: str) -> list[str]:
@@ -123,43 +125,32 @@ def test_follow_prints_each_entry_once_until_the_task_ends(cli: Cli, store: Tess
         assert process.wait() == 0
 
 
-def test_following_related_work_as_json_is_opt_in(cli: Cli, store: Tessera, enqueue) -> None:
-    enqueue(task_id="a")
-    token = store.claim("q", "w").fencing_token
-    store.append_transcript("a", token, 1, [{"kind": "output", "text": "hello"}])
-    enqueue(task_id="land:a")
-    store.submit("a", token, 1, "key")
+def test_following_rounds_and_transcripts_as_json_is_opt_in(cli: Cli, store: Tessera) -> None:
+    team = SampleTeam(store, "work")
+    task_id = team.add("Fix it")
+    team.land(team.start(task_id))
 
     def follow(*flags: str) -> list[dict[str, object]]:
-        return list(map(json.loads, cli("logs", "a", "--follow", "--json", *flags).stdout.splitlines()))
+        return list(map(json.loads, cli("logs", task_id, "--follow", "--json", *flags).stdout.splitlines()))
 
-    own = follow()  # ends although the landing has not
-    assert [entry["type"] for entry in own] == ["enqueued", "started", "done"]
+    own = follow()
+    assert (own[0]["type"], own[-1]["type"]) == ("enqueued", "done")
     assert {tuple(entry) for entry in own} == {("at", "task_id", "type", "worker", "text")}
-    store.cancel("land:a", "No.")
-    assert {"output", "landing cancelled"} < {entry["type"] for entry in follow("--all")}
+    assert {"output", "agent done", "landing started"} < {entry["type"] for entry in follow("--all")}
 
 
-def test_follow_continues_until_the_work_has_landed(cli: Cli, store: Tessera, enqueue) -> None:
-    """The first landing dies and is requeued, and then sends the work back."""
-    store.define_queue("q", max_attempts=1, heartbeat_seconds=60)
-
-    def work(task_id: str, then: str | None, *, ok: bool = True) -> None:
-        token = store.claim("q", "w").fencing_token
-        store.append_transcript(task_id, token, 1, [{"kind": "output", "text": f"1%\rby {task_id}\x9b\n"}])
-        if then:
-            enqueue(task_id=then)
-        store.submit(task_id, token, 1 if ok else None, task_id, ok=ok, error=None if ok else "no")
-
-    enqueue(task_id="a")
-    work("a", "land:a")
-    work("land:a", None, ok=False)
-    assert cli("logs", "a").stderr == "Retry: tessera retry land:a\n"
-    requeued = store.requeue("land:a")
-    with cli.process("logs", "a", "--follow") as process:
-        assert any("landing retried" in line for line in process.stdout)
-        for task_id, then in ((requeued, "again1:a"), ("again1:a", "land:again1:a"), ("land:again1:a", None)):
-            work(task_id, then)
-            assert f"    | by {task_id}\\x9b\n" in process.stdout
-        assert "landing done" in process.stdout.read()
+def test_follow_continues_until_the_work_has_landed(cli: Cli, store: Tessera) -> None:
+    """The first landing fails and is retried, and then sends the work back."""
+    team = SampleTeam(store, "work")
+    task_id = team.fail(team.finish(team.start(team.add("Fix it"))), "no")
+    assert cli("logs", task_id).stderr.startswith(f"Retry: tessera retry {task_id}\n")
+    retry = store.requeue(task_id)
+    with cli.process("logs", task_id, "--follow") as process:
+        assert any("retried" in line for line in process.stdout)
+        store.append_transcript(retry, team.take(retry), 1, [{"kind": "output", "text": "1%\rchecked\x9b\n"}])
+        assert "    | checked\\x9b\n" in process.stdout
+        team.report(retry, SentBack("It conflicts."))
+        assert any("sent back" in line and "It conflicts." in line for line in process.stdout)
+        team.land(team.start(retry))
+        assert "landed in main" in process.stdout.read()
         assert process.wait() == 0

@@ -343,7 +343,7 @@ def test_a_review_is_read_commented_on_and_decided(store: Tessera, url: str, sta
 
 @pytest.mark.external
 def test_a_message_is_sent_to_the_selected_agent(workers: Tessera, url: str, start_top) -> None:
-    workers.define_queue("code.landing")
+    workers.define_queue("code", coding_agents=True)
     terminal = start_top(url)
     terminal.until("m message")
     terminal.press("m")

@@ -115,7 +115,7 @@ def test_every_form(service, values, ui):
     token = ui.get("/work").form("/work/sign-out")["form"]
     form = {"form": token, "mode": "json", "input": "{}", "park": "1", "decision": "approve", "text": "Hi"}
     with tessera.open(str(service.store)) as store:
-        reviews = (each for each in store.questions(queue="own.landing") if each.purpose == "review")
+        reviews = (each for each in store.questions(queue="own") if each.purpose == "review")
         form["commit"] = next(reviews).subject["commit"]
     targets = {
         **values,

@@ -6,10 +6,11 @@ import hashlib
 import os
 from pathlib import Path
 
+from tessera.changes.change import Work
 from tessera.changes.git_history.reader import Reader
 from tessera.changes.reviews import diffs
 from tessera.core.task_addresses import ORIGIN, SENDER, origin_of
-from tessera.landing.lifecycle.work import Work, output_for
+from tessera.landing.lifecycle.work import output_for
 from tessera.landing.review.preview import CONTENT_CHARS_MAX
 from tessera.library import Tessera
 from tessera.repository.git.command import Git

@@ -1,4 +1,4 @@
-"""Put a review into a store as a lander would, without a repository."""
+"""Put a review into a store as a merge worker would, without a repository."""
 
 from __future__ import annotations
 
@@ -6,8 +6,11 @@ from typing import Any
 
 import msgspec
 
+from tessera.changes.change import Work
+from tessera.changes.events import Submitted
 from tessera.changes.reviews import diffs, questions
-from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, Comment, Review, Revision, Verdict
+from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, AwaitsPerson, Comment, Review, Revision, Verdict
+from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.library import Tessera
 
 COMMIT = "5d1c0e7b9a3f48c2a6e1d40b7f92c83e6a5b1f04"
@@ -58,18 +61,18 @@ def park_for_review(
     labels: dict[str, str] | None = None,
     **fields: Any,
 ) -> str:
-    """Complete a task as `author`, park its landing for a review, and return the question's id."""
-    landings, landing = f"{queue}.landing", f"land:{task_id}"
-    for name in (queue, landings):
-        store.define_queue(name)
+    """Submit a change's work as `author`, park it for a review, and return the question's id."""
+    store.define_queue(queue, coding_agents=True)
     store.enqueue(
         queue=queue, kind="code", brief={}, task_id=task_id, title="Fix the parser", labels=labels or {}
     )
     lease = (author or store).claim(queue, "claude-1")
     assert lease is not None
-    (author or store).submit(task_id, lease.fencing_token, output or {"commit": COMMIT}, task_id)
-    store.enqueue(queue=landings, kind="land", brief={"task": task_id}, task_id=landing)
-    lease = store.claim(landings, "lander")
+    event = Submitted(Work(f"tessera/{task_id}/1", fields.get("commit", COMMIT)), lands=True)
+    (author or store).advance_code_change(
+        task_id, event, fencing_token=lease.fencing_token, output=output or {"commit": COMMIT}
+    )
+    lease = store.claim(queue, "lander", addresses=[DEFAULT_LANDER], only_addressed=[queue])
     assert lease is not None
     review = Review(
         commit=COMMIT,
@@ -85,16 +88,16 @@ def park_for_review(
         verdict=Verdict(
             "approve", "The fix is correct.", (Comment("src/parser.py", 11, "A test would help."),)
         ),
-        was_asked=True,
+        phase=AwaitsPerson(),
     )
     review = msgspec.structs.replace(review, **fields)
-    store.heartbeat(landing, lease.fencing_token, checkpoint={CHECKPOINT_KEY: msgspec.to_builtins(review)})
+    store.heartbeat(task_id, lease.fencing_token, checkpoint={CHECKPOINT_KEY: msgspec.to_builtins(review)})
     store.park(
-        landing,
+        task_id,
         lease.fencing_token,
         questions.text_for(review),
         input_schema=questions.schema_for(review),
         purpose="review",
         subject=questions.subject_for(review),
     )
-    return store.questions(landing).questions[-1].question_id
+    return store.questions(task_id).questions[-1].question_id

@@ -1,4 +1,4 @@
-"""Put a team's tasks into a store as its agents and its lander would, without a repository."""
+"""Put a team's tasks into a store as its agents and its merge worker would, without a repository."""
 
 from __future__ import annotations
 
@@ -9,13 +9,15 @@ from typing import Any
 import msgspec
 
 from tessera.changes import acceptance
+from tessera.changes.change import Ending, Work
+from tessera.changes.events import Accepted, AnyEvent, Merged, SentBack, Stopped, Submitted
 from tessera.changes.reviews import diffs, questions
-from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, Comment, Review, Verdict
-from tessera.changes.stored import Accepted, Advance, Awaited, Landed, Record, SentBack
+from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, Approved, AwaitsPerson, Comment, Review, Verdict
+from tessera.changes.stored import Advance, Awaited, Landed, Record
+from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.changes.work import work_in
 from tessera.core.needs import ANSWER_SCHEMA
-from tessera.landing.lifecycle import pull_request_state, team_tasks
-from tessera.landing.lifecycle.work import Returned
+from tessera.landing.lifecycle import pull_request_state
 from tessera.library import Tessera
 
 AGENTS = (("claude", "claude-sonnet-4-5"), ("codex", "gpt-5-codex"), ("claude", "claude-opus-4-5"))
@@ -53,6 +55,7 @@ LANDED = (
     "Add a health endpoint",
 )
 QUEUED = ("Translate the emails", "Add dark mode to the dashboard", "Export reports as CSV")
+LANDER = "landing@build-host:/srv/billing"
 SAMPLE_TASKS = 24
 SAMPLE_SECONDS = 2_780
 _APPROVAL = Verdict("approve", "The fix is correct.", (Comment("src/parser.py", 11, "Covered by the test."),))
@@ -62,11 +65,13 @@ class SampleTeam:
     """Takes tasks through their stages. Each task must leave the ready state before the next is added."""
 
     def __init__(self, store: Tessera, queue: str) -> None:
-        self.store, self.queue, self.landings = store, queue, team_tasks.queue_for(queue)
+        self.store = store
+        self.queue = queue
         self.count = 0
         self._tokens: dict[str, int] = {}
-        for name in (queue, self.landings):
-            store.define_queue(name, max_attempts=1, lease_seconds=3_600, heartbeat_seconds=600)
+        store.define_queue(
+            queue, max_attempts=1, lease_seconds=3_600, heartbeat_seconds=600, coding_agents=True
+        )
 
     def add(self, text: str, after: Sequence[str] = ()) -> str:
         """Enqueue a task with the id `QUEUE-NUMBER`."""
@@ -80,12 +85,13 @@ class SampleTeam:
     def start(self, task_id: str, progress: str = "working", fraction: float | None = None) -> str:
         """Let an agent claim a task, report progress and spend money."""
         (program, model), store = AGENTS[self.count % len(AGENTS)], self.store
-        token = self._claim(self.queue, task_id, f"{program}-1@build-host:/srv/billing")
+        token = self._claim(task_id, f"{program}-1@build-host:/srv/billing")
         saved = {"program": program, "model": model}
         store.heartbeat(task_id, token, progress=progress, fraction=fraction, checkpoint=saved)
-        store.register_job(task_id, token, f"job-{task_id}", model)
+        job_id = f"job-{task_id}-{token}"
+        store.register_job(task_id, token, job_id, model)
         cost = round(0.18 + self.count * 0.37 % 1.4, 2)
-        store.update_job(f"job-{task_id}", "completed", {"input_tokens": 31_250}, cost_usd=cost)
+        store.update_job(job_id, "completed", {"input_tokens": 31_250}, cost_usd=cost)
         return task_id
 
     def ask(self, task_id: str, question: str, schema: dict[str, Any] | None = None, **meaning: Any) -> str:
@@ -94,13 +100,13 @@ class SampleTeam:
         return task_id
 
     def fail(self, task_id: str, error: str) -> str:
-        """Fail a leased task or landing for good."""
+        """Fail a leased task for good."""
         self.store.submit(task_id, self._tokens[task_id], None, task_id, ok=False, error=error)
         return task_id
 
     def block(self, task_id: str, failed_id: str) -> str:
         """Park a task whose dependency has failed."""
-        self._claim(self.queue, task_id, "claude-1@build-host:/srv/billing")
+        self._claim(task_id, "claude-1@build-host:/srv/billing")
         return self.ask(
             task_id,
             "This task needs a task that failed.",
@@ -109,9 +115,8 @@ class SampleTeam:
             subject={"task": failed_id},
         )
 
-    def finish(self, task_id: str, progress: str | None = None, diff: str = DIFF, **saved: Any) -> str:
-        """Submit an agent's work, and claim its landing. Return the landing's id."""
-        commit, landing = _commit(task_id), team_tasks.landing_id(task_id)
+    def hand_on(self, task_id: str, diff: str = DIFF) -> str:
+        """Submit an agent's work, which then waits for the merge worker."""
         entries = [
             {"kind": "message", "text": "I will reproduce the failure first."},
             {"kind": "command", "text": "pytest -q tests/test_empty.py"},
@@ -119,45 +124,51 @@ class SampleTeam:
             {"kind": "message", "text": ANSWER},
         ]
         self.store.append_transcript(task_id, self._tokens[task_id], 1, entries)
-        team_tasks.enqueue_landing(self.store, self.queue, task_id, self._title(task_id), [])
-        work = {"branch": f"tessera/{task_id}/1", "commit": commit, "base": _commit("main")}
-        self.submit(task_id, {"answer": ANSWER, **work, "diff": diff})
-        token = self._claim(self.landings, landing, "landing@build-host:/srv/billing")
-        self.store.heartbeat(landing, token, progress=progress, checkpoint=msgspec.to_builtins(saved))
-        return landing
+        work = Work(f"tessera/{task_id}/1", _commit(task_id), _commit("main"))
+        output = {"answer": ANSWER, **msgspec.to_builtins(work), "diff": diff}
+        return self.report(task_id, Submitted(work, lands=True), output)
 
-    def submit(self, task_id: str, output: Any) -> None:
-        """Complete a leased task or landing."""
-        self.store.submit(task_id, self._tokens[task_id], msgspec.to_builtins(output), task_id)
+    def finish(self, task_id: str, progress: str | None = None, diff: str = DIFF, **saved: Any) -> str:
+        """Submit an agent's work, and let the merge worker claim the task and save a checkpoint."""
+        token = self.take(self.hand_on(task_id, diff))
+        self.store.heartbeat(task_id, token, progress=progress, checkpoint=msgspec.to_builtins(saved))
+        return task_id
+
+    def take(self, task_id: str) -> int:
+        """Let the merge worker claim a task, and return the lease's token."""
+        return self._claim(task_id, LANDER, addresses=[DEFAULT_LANDER], only_addressed=[self.queue])
+
+    def report(self, task_id: str, event: AnyEvent, output: Any = None) -> str:
+        """End a task's lease with an event."""
+        self.store.advance_code_change(task_id, event, fencing_token=self._tokens[task_id], output=output)
+        return task_id
+
+    def answer_only(self, task_id: str, answer: str = "Nothing needs to change.") -> None:
+        """Submit an agent's answer, which needs neither a landing nor an acceptance."""
+        self.report(task_id, Submitted(None, lands=False), {"answer": answer, "branch": None})
 
     def land(self, task_id: str, diff: str = DIFF) -> None:
         """Submit an agent's work, and land it after a review and a check."""
-        review = self.review(task_id, verdict=_APPROVAL, approvers=("codex, reviewer agent",))
-        landing = self.finish(task_id, None, diff, review=review, advance=Advance("a", "b", "b", "make test"))
-        self.submit(landing, Landed(_commit(landing), "main", f"tessera/{task_id}/1"))
+        review = self.review(task_id, verdict=_APPROVAL, phase=Approved(("codex, reviewer agent",)))
+        self.finish(task_id, None, diff, review=review, advance=Advance("a", "b", "b", "make test"))
+        self.report(task_id, Merged(Landed(_commit(f"{task_id} in main"), "main", f"tessera/{task_id}/1")))
 
     def change_nothing(self, task_id: str) -> None:
         """Submit an agent's answer without a branch, and accept it."""
-        team_tasks.enqueue_landing(self.store, self.queue, task_id, self._title(task_id), [])
-        self.submit(task_id, {"answer": "Nothing needs to change.", "branch": None})
-        landing = team_tasks.landing_id(task_id)
-        self._claim(self.landings, landing, "landing@build-host:/srv/billing")
-        self.submit(landing, Accepted("maintainer"))
+        output = {"answer": "Nothing needs to change.", "branch": None}
+        self.take(self.report(task_id, Submitted(None, lands=True), output))
+        self.report(task_id, Accepted("maintainer"))
 
-    def end_review(self, landing: str, outcome: Any) -> None:
-        """Reject the commit for whose review a landing is parked, and end the landing with `outcome`."""
-        (asked,) = self.store.questions(landing, open=True).questions
+    def reject(self, task_id: str, why: str) -> None:
+        """Reject the commit for whose review a task is parked."""
+        (asked,) = self.store.questions(task_id, open=True).questions
         self.store.answer(asked.question_id, {"commit": asked.subject["commit"], "decision": "reject"})
-        self._claim(self.landings, landing, "landing@build-host:/srv/billing")
-        self.submit(landing, outcome)
+        self.take(task_id)
+        self.report(task_id, Stopped(Ending.REJECTED, why))
 
     def send_back(self, task_id: str, why: str) -> str:
-        """Submit an agent's first work, and send it back. Return the id of the rework."""
-        landing, branch = self.finish(task_id), f"tessera/{task_id}/1"
-        returned = Returned(branch, _commit(task_id), why=why, times=1, task=task_id)
-        again = team_tasks.send_back(self.store, self.store.task(task_id), returned, self._title(task_id), [])
-        self.submit(landing, SentBack(again, branch, why))
-        return again
+        """Submit an agent's work, and send it back for another round."""
+        return self.report(self.finish(task_id), SentBack(why))
 
     def review(self, task_id: str, **fields: Any) -> Review:
         """Return the review of a task's work."""
@@ -169,11 +180,10 @@ class SampleTeam:
         return Review(*facts, summary=ANSWER, reviewer="codex", **fields)
 
     def ask_for_review(self, task_id: str) -> None:
-        """Submit an agent's work, and park its landing for a person's review."""
-        review = self.review(task_id, verdict=_APPROVAL, was_asked=True)
-        landing = self.finish(task_id, None, DIFF, **{CHECKPOINT_KEY: review})
+        """Submit an agent's work, and park the task for a person's review."""
+        review = self.review(task_id, verdict=_APPROVAL, phase=AwaitsPerson())
         self.ask(
-            landing,
+            self.finish(task_id, None, DIFF, **{CHECKPOINT_KEY: review}),
             questions.text_for(review),
             questions.schema_for(review),
             purpose="review",
@@ -181,7 +191,7 @@ class SampleTeam:
         )
 
     def ask_for_acceptance(self, task_id: str) -> str:
-        """Finish a task, and park its landing as if it had changed nothing. Return the landing's id."""
+        """Finish a task, and park it as if it had changed nothing."""
         return self.ask(
             self.finish(task_id, diff=""),
             "It changed nothing.",
@@ -191,17 +201,17 @@ class SampleTeam:
         )
 
     def publish(self, task_id: str, awaited: Awaited, url: str = "") -> None:
-        """Submit an agent's work, and leave its landing waiting for the forge."""
+        """Submit an agent's work, and leave the task waiting for the forge."""
         number = 200 + self.count
         record = Record(f"tessera-pr/{task_id}", number, url or f"https://forge.example/pulls/{number}")
-        landing = self.finish(task_id, pull_request=pull_request_state.State(record, waiting_for=awaited))
-        self.store.release(landing, self._tokens[landing], 3_600)
+        self.finish(task_id, pull_request=pull_request_state.State(record, waiting_for=awaited))
+        self.store.release(task_id, self._tokens[task_id], 3_600)
 
     def _title(self, task_id: str) -> str:
         return self.store.handover(task_id).title
 
-    def _claim(self, queue: str, task_id: str, worker: str) -> int:
-        lease = self.store.claim(queue, worker)
+    def _claim(self, task_id: str, worker: str, **options: Any) -> int:
+        lease = self.store.claim(self.queue, worker, **options)
         assert lease is not None
         assert lease.task_id == task_id
         self._tokens[task_id] = lease.fencing_token

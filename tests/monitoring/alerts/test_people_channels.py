@@ -100,7 +100,6 @@ def test_mattermost_gets_a_code_block_without_mentions(deliver: Deliver, chat: R
 def test_a_review_alert_has_the_command_and_the_page(
     deliver: Deliver, chat: Receiver, store: Tessera
 ) -> None:
-    """The alert names the user's task, not its landing."""
     question_id = park_for_review(store, "code", "fix")
     deliver(f"json://127.0.0.1:{chat.port}/")
 

@@ -151,12 +151,11 @@ def test_a_key_sees_only_its_queues(harness: StoreHarness) -> None:
 def test_a_change_is_one_task_that_is_not_done_until_it_lands(harness: StoreHarness) -> None:
     workers = SampleTeam(harness.store, "work")
     delegate(harness, "change", queue="work", kind="code")
-    again = workers.send_back(workers.start("change"), "The check failed")
-    assert outline(harness.store, "land:change") == [(0, "change", "queued")]
-    landing = workers.finish(workers.start(again))
+    workers.send_back(workers.start("change"), "The check failed")
+    assert outline(harness.store, "change") == [(0, "change", "queued")]
+    workers.finish(workers.start("change"))
 
-    assert outline(harness.store, landing) == [(0, "change", "checking")]
-    assert outline(harness.key(queues=["work"]), "change") == [(0, "change", "submitted")]
+    assert outline(harness.key(queues=["work"]), "change") == [(0, "change", "checking")]
 
 
 def test_agents_with_one_short_name_keep_their_full_names(harness: StoreHarness) -> None:

@@ -49,7 +49,7 @@ def page_paths(service: RunningService) -> dict[str, str]:
         resume_within=90_000,
         input_schema=SCHEMA,
     )
-    review = service.get("/v1/questions?queue=tasks.landing&open=true").json["questions"][0]["question_id"]
+    review = service.get("/v1/questions?queue=tasks&open=true").json["questions"][0]["question_id"]
     return {
         "overview": "/admin",
         "tasks": "/admin/tasks?state=dead&text=reading",

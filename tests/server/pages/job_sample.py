@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
+from tessera.changes.assignments import Assignment, Merge, with_assignment
 from tessera.changes.names import attempt_ids
 from tessera.core.names import DELEGATED_PREFIX
 from tessera.core.task_addresses import origin_of
@@ -39,11 +40,16 @@ def failed_check(seconds: float) -> str:
 class SampleJobs(SampleTeam):
     """A team whose tasks a lead delegates."""
 
-    def delegate(self, text: str, conversation: str = "", task_id: str = "") -> str:
+    def delegate(
+        self, text: str, conversation: str = "", task_id: str = "", rivals: Sequence[str] = ()
+    ) -> str:
         """Add a change, by default as a job of its own, and let an agent start it."""
         self.count += 1
         origin = origin_of(self.queue + (conversation or text))
         fields = new_tasks.task_fields(self.store, text, LEAD, origin, None)
+        if rivals:
+            assignment = Assignment(merge=Merge("main", attempts=tuple(rivals)))
+            fields["brief"] = with_assignment(fields["brief"], assignment)
         task_id = task_id or self._id_for(text)
         return self.start(self.store.enqueue(self.queue, task_id=task_id, **fields))
 
@@ -56,7 +62,7 @@ class SampleJobs(SampleTeam):
         """Add two attempts at a change, which both wait for the user's review."""
         task_ids = attempt_ids(self._id_for(text), 2)
         for task_id in task_ids:
-            self.ask_for_review(self.delegate(text, task_id=task_id))
+            self.ask_for_review(self.delegate(text, task_id=task_id, rivals=task_ids))
         return task_ids
 
     def _id_for(self, text: str) -> str:

@@ -13,7 +13,9 @@ import pytest
 
 import tessera
 from tessera.changes import steering
-from tessera.changes.stored import Awaited
+from tessera.changes.change import Ending
+from tessera.changes.events import Merged
+from tessera.changes.stored import Awaited, Landed
 from tessera.cli.monitoring.dashboard import read_dashboard
 from tests.server.pages.job_sample import ASSERTION, FAILING_TEST, SampleJobs, five_jobs
 from tests.server.pages.ui_client import Page, UiClient
@@ -65,7 +67,7 @@ def site(served: tuple[RunningService, tessera.Tessera]) -> Iterator[Site]:
     ids: dict[str, str] = {}
     list(five_jobs(team, ids))
     with closing(UiClient(service)) as ui:
-        ui.sign_in(service.key(scopes=["admin"], queues=[team.queue, team.landings]), "/admin")
+        ui.sign_in(service.key(scopes=["admin"], queues=[team.queue]), "/admin")
         yield Site(ui, team, ids)
 
 
@@ -101,7 +103,7 @@ def test_the_pages_and_status_count_the_same_needs(site: Site) -> None:
 
     dashboard = read_dashboard(team.store, with_report=True)
     problems = [*dashboard.status.attention, *dashboard.reviews]
-    listed = [each.type for each in problems if each.queue in (team.queue, team.landings)]
+    listed = [each.type for each in problems if each.queue == team.queue]
     assert sorted(listed) == ["dead", "question", "review", "review"]
     assert sorted(tag for tag, _ in site.jobs()[:4]) == ["Failed", "Your answer", *["Your review"] * 2]
     overview = site.text("/admin")
@@ -125,7 +127,7 @@ def test_a_failed_change_is_retried_with_advice_or_cancelled(site: Site) -> None
     store = site.team.store
     assert "Retrying with your advice." in site.act("failed", "retry", text="Use Decimal.")
     (again,) = store.tasks(site.team.queue, "ready").tasks
-    assert "Use Decimal." in again.brief["not_landed"]["why"]
+    assert "Use Decimal." in store.code_change(again.task_id).change.returned.why
     assert ("Queued", "Round taxes per line") in site.jobs()
 
     site.team.fail(site.team.start(again.task_id), "It broke.")
@@ -167,39 +169,75 @@ def test_a_change_and_an_attempt_are_approved_on_the_page(site: Site) -> None:
     assert site.text(site.page("attempt")).count("tests/test_empty.py") == 2
 
     for name in ("review", "attempt"):
-        (asked,) = store.questions(f"land:{site.ids[name]}").questions
+        (asked,) = store.questions(site.ids[name]).questions
         response = site.ui.send(site.page(name), f"/work/reviews/{asked.question_id}", decision="approve")
         assert response.headers["location"] == site.page(name)
         assert store.question(asked.question_id).answer["decision"] == "approve"
 
 
+def test_a_late_approval_and_the_retry_of_a_dropped_attempt_are_refused(site: Site) -> None:
+    store = site.team.store
+    first, second = site.team.compete("Export reports")
+    site.ids |= {"first": first, "second": second}
+    paths = [f"/work/reviews/{store.questions(each).questions[0].question_id}" for each in (first, second)]
+    late = site.ui.get(paths[1]).form(paths[1]) | {"decision": "approve"}
+    site.ui.send(site.page("first"), paths[0], decision="approve")
+    site.team.take(first)
+    site.team.report(first, Merged(Landed("abcd", "main", "b")))
+    steering.stop(store, second, Ending.DROPPED, "Dropped.")
+
+    assert "It lands" not in site.ui.post(paths[1], late, 409).text
+    retries = (f"/admin/team/tasks/{second}/retry", f"/admin/tasks/{second}/requeue")
+    for path in (site.page("second"), f"/admin/team/tasks/{second}", f"/admin/tasks/{second}"):
+        assert not [form for form in site.ui.get(path).forms if form["action"] in retries]
+    for action in retries:
+        assert "dropped" in site.ui.post(action, {"form": late["form"]}, 409).text
+    assert store.code_change(second).task_ids == [second]
+
+
 @pytest.mark.parametrize(
-    ("decision", "note"), [("approve", "being checked and landed"), ("reject", "acting on your review")]
+    ("decision", "waiting", "running"),
+    [
+        ("approve", "approved, and waiting to land", "being checked and landed"),
+        ("reject", "waiting for the merge worker", "acting on your review"),
+    ],
 )
-def test_a_change_that_the_user_has_reviewed_is_not_in_agent_review(
-    site: Site, decision: str, note: str
+def test_a_reviewed_change_is_queued_until_the_merge_worker_has_it(
+    site: Site, decision: str, waiting: str, running: str
 ) -> None:
     assert "View diff, request changes or reject" in site.text(site.page("review"))
-    (asked,) = site.team.store.questions(f"land:{site.ids['review']}").questions
+    (asked,) = site.team.store.questions(site.ids["review"]).questions
     site.ui.send(site.page("review"), f"/work/reviews/{asked.question_id}", decision=decision)
 
     text = site.text(site.page("review"))
-    assert note in text
-    assert "agent review" not in text.lower()
+    assert waiting in text
+    assert not any(word in text for word in ("Agent review", "Checking"))
+    assert ("Queued", "Fix the parser for empty files") in site.jobs()
+    site.team.take(site.ids["review"])
+    assert running in site.text(site.page("review"))
 
 
-def test_the_overviews_chart_says_that_it_counts_landings(site: Site) -> None:
-    assert "Done, with landings and rework" in site.text("/admin")
-
-
-def test_a_landed_change_stays_landed_if_its_redo_is_cancelled(site: Site) -> None:
-    steering.redo(site.team.store, site.ids["finished"], "Make it darker.", "operator")
-    site.act("finished", "cancel")
+def test_a_landed_change_stays_landed_if_its_follow_up_is_cancelled(site: Site) -> None:
+    site.ids["follow-up"] = steering.redo(
+        site.team.store, site.ids["finished"], "Make it darker.", "operator"
+    )
+    assert "Make it darker." in site.act("follow-up", "cancel")
 
     assert ("Finished", "Add a dark theme") in site.jobs()
     card = site.text(f"/admin/team/tasks/{site.ids['finished']}")
-    for words in ("Add a dark theme Landed", "Its follow-up was cancelled", "src/parser.py"):
+    for words in ("Add a dark theme Landed", f"Follow-up {site.ids['follow-up']}", "src/parser.py"):
         assert words in card
+
+
+def test_a_change_without_a_lead_is_a_job(site: Site) -> None:
+    team = site.team
+    site.ids["own"] = team.start(team.add("Add a search box"))
+    team.add("Test the search box", [site.ids["own"]])
+    assert site.jobs()[3:5] == [("Running", "Add a search box"), ("Finished", "Add a dark theme")]
+    assert "Waits for: Add a search box" in site.text(site.page("own"))
+
+    team.ask_for_review(site.ids["own"])
+    assert [job for job in site.jobs() if "search" in job[1]] == [("Your review", "Add a search box")]
 
 
 def test_an_author_has_one_name(site: Site) -> None:

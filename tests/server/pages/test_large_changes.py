@@ -77,7 +77,7 @@ def test_git_is_read_only_for_a_caller_who_sees_every_task(tmp_path):
         with tessera.open(str(service.store)) as store:
             review = f"/work/reviews/{change.park(store, 'large')}"
         link = sign_in_command.run(service).stdout.strip()
-        for key in (service.key(queues=["code", "code.landing"]), service.key(kinds=["code", "land"]), link):
+        for key in (service.key(queues=["code"]), service.key(kinds=["code"]), link):
             ui.http.cookies.clear()
             ui.sign_in(key)
             for address in ("/admin/team/tasks/large", "/admin/tasks/large", JOB, review):

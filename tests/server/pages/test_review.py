@@ -76,7 +76,7 @@ def test_a_person_comments_on_lines_and_decides_once(
     with tessera.open(str(service.store)) as store, Client(url, author_key) as author:
         question_id = park_for_review(store, queue, task, author)
         with pytest.raises(Forbidden, match="this API key submitted"):
-            author.resume(f"land:{task}", {"commit": COMMIT, "decision": "approve"})
+            author.resume(task, {"commit": COMMIT, "decision": "approve"})
     key = service.key(name="maintainer")
     path = f"/work/reviews/{question_id}"
     ui = ui_client(key)
@@ -86,14 +86,14 @@ def test_a_person_comments_on_lines_and_decides_once(
 
     with monkeypatch.context() as patch, Client(url, key) as agent:
         patch.setenv("TESSERA_WORKTREE", "/worktree")
-        for send in (partial(agent.answer, question_id), partial(agent.resume, f"land:{task}")):
+        for send in (partial(agent.answer, question_id), partial(agent.resume, task)):
             with pytest.raises(Forbidden, match="an agent cannot decide"):
                 send({"commit": COMMIT, "decision": "approve"})
 
-    for entrance in (f"/work/tasks/land:{task}", f"/work/questions/{question_id}"):
+    for entrance in (f"/work/tasks/{task}", f"/work/questions/{question_id}"):
         assert ui.http.get(entrance).headers["location"] == path
     assert path in [link["href"] for link in ui.get(f"/admin/tasks/{task}").named("a")]
-    assert "Needs review: Fix the parser" in ui.get(f"/work?queue={queue}.landing").text
+    assert "Needs review: Fix the parser" in ui.get(f"/work?queue={queue}").text
     page = ui.get(path)
     assert not page.named("style")
     assert all(script["src"].startswith("/pages/") for script in page.named("script"))

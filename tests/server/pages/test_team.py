@@ -58,15 +58,13 @@ def test_a_task_shows_its_words_and_hides_its_machinery(ui):
         assert detail in ui.get("/admin/tasks/running").text
 
 
-def test_a_change_and_its_rework_show_only_the_senders_words(service, queue, ui):
+def test_a_change_shows_only_the_senders_words(service, queue, ui):
     brief = {"do": attributed("task", "Add **export**"), "tessera_call": {"target": "trunk"}}
     service.enqueue(queue, task_id="change", brief=brief, sender=CLAUDE)
-    service.enqueue(queue, task_id="again1:change", brief=brief)
     service.enqueue(queue, task_id="unsigned", brief=brief)
-    for task_id in ("change", "again1:change"):
-        shown = main_view(ui, f"/admin/tasks/{task_id}")
-        assert "Input from claude-2 Add export" in " ".join(shown.split())
-        assert "trunk" not in shown.partition("Input")[2]
+    shown = main_view(ui, "/admin/tasks/change")
+    assert "Input from claude-2 Add export" in " ".join(shown.split())
+    assert "trunk" not in shown.partition("Input")[2]
     assert "not a person" in main_view(ui, "/admin/tasks/unsigned").partition("Input")[2]
 
 

@@ -10,7 +10,8 @@ from click.testing import CliRunner
 
 import tessera
 from tessera.changes import problems
-from tessera.changes.stored import Awaited, Excerpt, Landed, Publication, Record, Refused
+from tessera.changes.events import Accepted, Merged
+from tessera.changes.stored import Awaited, Excerpt, Landed, Publication, Record
 from tessera.cli.main import main
 from tessera.server.pages.rendering import path_of
 from tests.server.pages.ui_client import Page, UiClient
@@ -46,7 +47,7 @@ def test_each_task_has_one_card_in_its_stage(
     service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
 ) -> None:
     fill(store, queue, 30)
-    ui = ui_client(service.key(queues=[queue, f"{queue}.landing"]), "/admin")
+    ui = ui_client(service.key(queues=[queue]), "/admin")
 
     page = ui.get("/admin/team")
     found = columns(ui, queue)
@@ -71,7 +72,7 @@ def test_each_task_has_one_card_in_its_stage(
     assert not [form for form in page.forms if form["action"].startswith("/admin/team")]
     ui.post(ADD, {**page.form("/admin/sign-out"), "queue": queue, "text": "Fix it"}, 403)
 
-    landed = ui.get(f"{ADD}/land:{queue}-4").text
+    landed = ui.get(f"{ADD}/{queue}-4").text
     for text in (
         "Fix the parser",
         "no longer raises",
@@ -83,13 +84,12 @@ def test_each_task_has_one_card_in_its_stage(
     assert "The merge conflicts in models.py." in ui.get(f"{ADD}/{queue}-21").text
     assert f"/work/tasks/{queue}-22" in links(ui.get(f"{ADD}/{queue}-22"))
 
-    for queues in ([queue], [service.queue(f"{queue}-other")]):
-        outsider = ui_client(service.key(queues=queues), "/admin")
-        assert "Fix the parser" not in outsider.get("/admin/team").text
-        assert "/admin/team" not in links(outsider.get("/admin"))
-        outsider.get(f"/admin/team?queue={queue}", 404)
-        assert outsider.http.get(f"{ADD}/{queue}-1").status_code in (403, 404)
-    of_other_kind = ui_client(service.key(queues=[queue, f"{queue}.landing"], kinds=["docs"]), "/admin")
+    outsider = ui_client(service.key(queues=[service.queue(f"{queue}-other")]), "/admin")
+    assert "Fix the parser" not in outsider.get("/admin/team").text
+    assert "/admin/team" not in links(outsider.get("/admin"))
+    outsider.get(f"/admin/team?queue={queue}", 404)
+    assert outsider.http.get(f"{ADD}/{queue}-1").status_code in (403, 404)
+    of_other_kind = ui_client(service.key(queues=[queue], kinds=["docs"]), "/admin")
     assert columns(of_other_kind, queue) == {}
     for query in ("stage=nothing", "page=0"):
         ui.get(f"/admin/team?{query}", 400)
@@ -102,7 +102,7 @@ def test_a_landing_that_is_worth_reading(
     ui = ui_client(service.admin, "/admin")
     excerpt = Excerpt("Changes a test", "test_tax.py", "-assert tax == 2\n+assert tax <b> 3")
     task_id = workers.start(workers.add("Fix it"))
-    workers.submit(workers.finish(task_id), Landed("abc", "main", "b", worth_reading=(excerpt,)))
+    workers.report(workers.finish(task_id), Merged(Landed("abc", "main", "b", worth_reading=(excerpt,))))
     assert "Worth reading" in columns(ui, queue)["landed"][0]
     page = ui.get(f"{ADD}/{task_id}").text
     assert all(text in page for text in (excerpt.reason, excerpt.place, *excerpt.lines.splitlines()))
@@ -122,15 +122,10 @@ def test_a_card_shows_its_issue_its_branch_and_what_it_waits_for(
         task_id=task_id,
         title="Fix it",
     )
-    workers.submit(workers.finish(workers.start(task_id)), {"landed": None, "branch": "b", "why": "closed"})
-    returned = {"branch": "b", "commit": "abcd", "times": 1, "task": task_id, "causes": ["resumed"]}
-    resumed = store.enqueue(
-        queue=queue, kind="code", brief={"not_landed": returned}, task_id=f"again1:{task_id}"
-    )
     record = Record("tessera-pr/fix-it", 12, "https://forge.example/pulls/12")
     saved = Publication(record, Awaited.CI, detail="ci/test has not reported")
-    landing = workers.finish(workers.start(resumed), pull_request=saved)
-    store.release(landing, store.task(landing).fencing_token, 3_600)
+    workers.finish(workers.start(task_id), pull_request=saved)
+    store.release(task_id, store.task(task_id).fencing_token, 3_600)
     store.enqueue(
         queue=queue, kind="code", title="Other", brief={"forge_issue": issue | {"url": "javascript:x"}}
     )
@@ -162,7 +157,7 @@ def test_the_questions_of_the_forge_poller_need_attention(
     )
     store.ask(task_id, token, "Cancel 20 tasks?", purpose="closed_issues", answer_schema={"enum": ["cancel"]})
     paths = [f"/work/questions/{each.question_id}" for each in store.questions(task_id).questions]
-    ui = ui_client(service.key(queues=[queue, f"{queue}.landing", f"{queue}.forge"]), "/admin")
+    ui = ui_client(service.key(queues=[queue, f"{queue}.forge"]), "/admin")
 
     for page in (ui.get("/admin"), ui.get("/admin/team")):
         assert all(text in page.text for text in ("Token rejected", "Cancel 20 tasks?"))
@@ -171,7 +166,7 @@ def test_the_questions_of_the_forge_poller_need_attention(
         output = CliRunner().invoke(main, [command, "--store", str(service.store)]).output
         attention = output.partition("Needs attention")[2].partition("\nRunning")[0]
         assert all(text in attention for text in ("Token rejected", "Cancel 20 tasks?"))
-    outsider = ui_client(service.key(queues=[queue, f"{queue}.landing"]), "/admin")
+    outsider = ui_client(service.key(queues=[queue]), "/admin")
     assert "Token rejected" not in outsider.get("/admin/team").text
     assert "cancel" in [button.get("value", "").strip('"') for button in ui.get(paths[1]).named("button")]
     store.cancel(task_id, "stopped")
@@ -207,13 +202,14 @@ def test_a_task_without_changes_is_decided_on_its_page(
     workers = SampleTeam(store, queue)
     ui = ui_client(service.admin, "/admin")
     tasks = {decision: workers.start(workers.add(decision)) for decision in ("accept", "refuse")}
-    landings = {decision: workers.ask_for_acceptance(task_id) for decision, task_id in tasks.items()}
+    for task_id in tasks.values():
+        workers.ask_for_acceptance(task_id)
     for decision, task_id in tasks.items():
-        action = path_of("admin", "team", "tasks", landings[decision], decision)
+        action = path_of("admin", "team", "tasks", task_id, decision)
         ui.post(action, ui.get(f"{ADD}/{task_id}").form(action))
-        assert [asked.answer for asked in store.questions(landings[decision]).questions] == [decision]
-    lease = store.claim(workers.landings, "lander")
-    store.submit(lease.task_id, lease.fencing_token, {"landed": None, "accepted_by": "maintainer"}, queue)
+        assert [asked.answer for asked in store.questions(task_id).questions] == [decision]
+    workers.take(tasks["accept"])
+    workers.report(tasks["accept"], Accepted("maintainer"))
     assert "accepted by" in ui.get(f"{ADD}/{tasks['accept']}").text
 
 
@@ -266,9 +262,11 @@ def test_an_agent_gets_a_message_and_a_landed_task_is_redone(
 
     workers.land(task_id)
     assert "tessera retry" in ui.post(f"{path}/tell", form, 409).text
-    ui.send(path, f"{path}/redo", text="Use spaces.")
-    assert "Use spaces." in str(store.task(f"again1:{task_id}").brief)
-    assert list(columns(ui, queue)) == ["queued"]
+    response = ui.send(path, f"{path}/redo", text="Use spaces.")
+    follow_up = store.code_change(task_id).change.followed_by
+    assert response.headers["location"] == f"{ADD}/{follow_up}"
+    assert "Use spaces." in store.code_change(follow_up).change.returned.why
+    assert list(columns(ui, queue)) == ["queued", "landed"]
 
 
 @pytest.mark.parametrize("label", ["Cancelled", "Rejected"])
@@ -283,10 +281,10 @@ def test_a_change_that_is_stopped_in_review_is_neither_done_nor_failed(
     task_id = workers.start(workers.add("Fix it"))
     workers.ask_for_review(task_id)
     if label == "Cancelled":
-        store.cancel(f"land:{task_id}", "Not needed.")
+        store.cancel(task_id, "Not needed.")
     else:
-        workers.end_review(f"land:{task_id}", Refused("branch", "Not needed."))
-    ui = ui_client(service.key(queues=[queue, f"{queue}.landing"]), "/admin")
+        workers.reject(task_id, "Not needed.")
+    ui = ui_client(service.key(queues=[queue]), "/admin")
 
     page = ui.http.get(f"/admin/tasks/{task_id}").text
     shown = CliRunner().invoke(main, ["tasks", "show", task_id, "--store", str(service.store)])
@@ -295,22 +293,18 @@ def test_a_change_that_is_stopped_in_review_is_neither_done_nor_failed(
     assert "Not needed." in page
     assert f"{label}</span></td>" in ui.http.get(f"/admin/tasks?queue={queue}").text
     assert list(columns(ui, queue)) == [label.lower()]
-    assert f"The change is: {label.lower()}" in shown.output
+    assert label.lower() in shown.output.splitlines()[0]
 
 
-def test_a_landed_change_keeps_its_diff_after_a_redo_that_changes_nothing(
+def test_a_retry_in_which_no_agent_runs_adds_no_unmeasured_cost(
     service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
 ) -> None:
     workers = SampleTeam(store, queue)
-    task_id = workers.start(workers.add("Fix it"))
-    workers.land(task_id)
-    again = store.enqueue(queue=queue, kind="code", brief={}, task_id=f"again1:{task_id}")
-    workers.change_nothing(workers.start(again))
-    ui = ui_client(service.key(queues=[queue, f"{queue}.landing"]), "/admin")
+    task_id = workers.finish(workers.start(workers.add("Fix it")))
+    store.cancel(task_id, "Not now.")
+    retry = store.requeue_tasks([task_id]).requeued[task_id]
+    workers.take(retry)
+    store.cancel(retry, "Not now.")
 
-    assert list(columns(ui, queue)) == ["landed"]
-    for path in (f"/admin/team/tasks/{task_id}", f"/admin/tasks/{task_id}"):
-        text = ui.get(path).text
-        assert "Landed" in text
-        assert "src/parser.py" in text
-        assert "No changes" not in text
+    assert [(job.cost_usd, job.unmeasured) for job in store.team_jobs(task_id).jobs] == [(0.55, 0)]
+    assert "not measured" not in ui_client(service.admin, "/admin").get(f"{ADD}/{task_id}").text

@@ -2,27 +2,26 @@
 
 from __future__ import annotations
 
-from tests.server.pages.ended_tasks import submit
+import tessera
+from tests.support.team_store import SampleTeam
 
 
 def test_the_task_page_shows_the_end_of_all_transcripts(service, ui_client):
-    queue = service.queue("recorded")
+    with tessera.open(str(service.store)) as store:
+        team = SampleTeam(store, "recording")
 
-    def work(task_id, *texts):
-        service.enqueue(queue, task_id=task_id)
-        lease = service.claim(queue).json
-        entries = [{"kind": "output", "text": text} for text in texts]
-        fields = {"task_id": task_id, "fencing_token": 1, "first_number": 1, "entries": entries}
-        assert service.post("/v1/transcripts", fields).status == 200
-        submit(service, lease)
+        def write(token, first_number, *texts):
+            entries = [{"kind": "output", "text": text} for text in texts]
+            store.append_transcript("recorded", token, first_number, entries)
 
-    work("recorded", "first line", *["." * 60_000] * 10, "the end")
-    work("land:recorded", "<script>\x1b]0;title\x07\u202e")
+        team.start(store.enqueue(queue="recording", kind="code", brief={}, task_id="recorded"))
+        write(1, 1, "first line", *["." * 60_000] * 10, "the end")
+        write(team.take(team.hand_on("recorded")), 1, "<script>\x1b]0;title\x07\u202e")
     ui = ui_client(service.admin, "/admin")
 
     page = ui.get("/admin/tasks/recorded").text
     assert "first line" not in page
-    assert page.index("Read from the beginning") < page.index("the end") < page.index("Landing")
+    assert page.index("Read from the beginning") < page.index("the end") < page.rindex("Round 1: landing")
     assert r"<script>\x1b]0;title\x07\u202e" in page
     first = ui.get("/admin/tasks/recorded/transcript")
     assert "first line" in first.text

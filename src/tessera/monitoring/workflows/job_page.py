@@ -192,16 +192,14 @@ def _rounds(job: Job, loaded: Loaded) -> Iterator[_Said]:
     change = loaded.change
     task_id = loaded.row.task_id
     rounds = job.maker.rounds(loaded)
-    causes = change.returned.causes if change.returned else ()
     for each in rounds:
         if each.submitted_at and not change.source and lenient.decode(bytes(each.output), dict):
             yield instant_us(each.submitted_at), task_id, "finished", each.worker, _words(bytes(each.output))
-        if not (each.why and each.ended_at and causes):
+        if not (each.why and each.ended_at):
             continue
-        cause = causes[max(0, min(len(causes) - 1, len(causes) - change.round + each.number))]
-        if cause == Cause.REDO:
+        if each.cause == Cause.REDO:
             yield _request(job, instant_us(each.ended_at), task_id, each.why)
-        elif cause not in (Cause.REVIEWER, Cause.PERSON):
+        elif each.cause not in (Cause.REVIEWER, Cause.PERSON):
             yield instant_us(each.ended_at), task_id, _SENT_BACK, None, without_warning(each.why, job.lead)
 
 
