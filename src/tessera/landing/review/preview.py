@@ -11,7 +11,7 @@ changed since then.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple, Protocol
@@ -19,27 +19,24 @@ from typing import Final, NamedTuple, Protocol
 import msgspec
 from msgspec.structs import replace
 
-from tessera.changes.calls import call_in
-from tessera.changes.competing_attempts import Attempts
+from tessera.changes.change import Cause
 from tessera.changes.git_history.whole_diffs import review_ref
-from tessera.changes.names import Cause, author_name
+from tessera.changes.names import author_name
 from tessera.changes.problems import Kind
 from tessera.changes.reviews import diffs, questions
 from tessera.changes.reviews.verdicts import COMMIT_CHARS_SHOWN, Review, Revision, Verdict, review_in
-from tessera.core.limits import PAGE_MAX
 from tessera.core.runtime import Runtime
-from tessera.core.task_addresses import agent_name
 from tessera.landing.gates import excerpts
 from tessera.landing.gates.findings import Rule, places
-from tessera.landing.lifecycle import commit_message, team_tasks
+from tessera.landing.lifecycle import commit_message, pull_request_state
 from tessera.landing.lifecycle.commit_message import body_of, summary_of
 from tessera.landing.lifecycle.outcomes import NeedsChanges
 from tessera.landing.lifecycle.prompt_text import whole_request
-from tessera.landing.lifecycle.work import fitted, returned_in, split_brief
+from tessera.landing.lifecycle.work import fitted, own_input, work_in
 from tessera.landing.merging import gating, merged_bases
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.merge_commits import History
-from tessera.library import Tessera
+from tessera.queue.models import Question
 from tessera.repository import transcript
 from tessera.repository.blockers import Blocked
 from tessera.repository.git import provenance, review_refs, submodules
@@ -169,10 +166,8 @@ def _title_and_summary(repository: Repository, candidate: Candidate, onto: str, 
     work = candidate.work
     summary = summary_of(candidate.answer)
     title = candidate.title
-    if call_in(candidate.task.brief).change and work.message:  # a lead's task, with its own subject
+    if work.message:  # it describes all rounds, and the agent may have chosen its subject
         title = work.message.partition("\n")[0]
-        summary = body_of(work.message)
-    elif candidate.causes:  # the answer describes only the last round
         summary = body_of(work.message) or summary
     start = merged_bases.own_start(repository, candidate, onto)
     if edits := excerpts.changes_of_tests(gating.inspection_of(repository, candidate), start, tip):
@@ -182,67 +177,61 @@ def _title_and_summary(repository: Repository, candidate: Candidate, onto: str, 
     return title, summary
 
 
-def answer_to(store: Tessera, landing_id: str, review: Review) -> tuple[Verdict, str] | None:
-    """Return `(verdict, name)` for the person who answered `review`, or None if no one has.
+def answer_to(asked: Sequence[Question], review: Review) -> tuple[Verdict, str] | None:
+    """Return `(verdict, name)` for the person who last answered `review`, or None if no one has.
 
     Verdicts on a different commit or diff do not count.
     """
     subject = questions.subject_for(review)
-    for asked in reversed(store.questions(landing_id, limit=PAGE_MAX).questions):
-        if (asked.purpose, asked.subject) == ("review", subject) and asked.answer is not None:
-            return questions.verdict_in(asked.answer), asked.answered_by or "the store's owner"
+    for question in reversed(asked):
+        if (question.purpose, question.subject) == ("review", subject) and question.answer is not None:
+            return questions.verdict_in(question.answer), question.answered_by or "the store's owner"
     return None
 
 
 def _author(candidate: Candidate) -> str:
-    """Return the agents and models that have written the change, as its lead, if any, knows them."""
+    """Return the agents and models that have written the change."""
     store = candidate.context.store
-    task = candidate.task
-    parts = commit_message.contributions(store, task, candidate.output)
+    last = candidate.rounds[-1]
+    parts = commit_message.contributions(store, store.code_change(candidate.task.task_id), last)
     first, continued_by, _ = commit_message.roles(parts)
     names = [first.name, *continued_by]
-    is_leads = call_in(task.brief).change is not None
-    worker = next((each.worker for each in store.results(task.task_id) if each.ok), None)
-    if worker and parts[-1].agent and (is_leads or not continued_by):
-        name = (agent_name if is_leads else author_name)(worker, task.task_id, task.queue)
+    if last.worker and parts[-1].agent and not continued_by:
+        name = author_name(last.worker, candidate.change_id, candidate.task.queue)
         names = [parts[-1]._replace(agent=name).name]
     return fitted(", ".join(filter(None, names)), AUTHOR_BYTES_MAX)
 
 
 def _attempt(candidate: Candidate) -> str:
-    """Return a text such as "2 of 3" for one of several competing attempts, unless it has already won."""
-    attempts = Attempts(candidate.context.store, candidate.task)
-    return f"{attempts.number} of {attempts.count}" if attempts.number and not attempts.has_won else ""
+    """Return a text such as "2 of 3" for one of several competing attempts."""
+    attempts = candidate.change.assignment.merge.attempts
+    if candidate.change_id not in attempts:
+        return ""
+    return f"{attempts.index(candidate.change_id) + 1} of {len(attempts)}"
 
 
 def _earlier_rounds(candidate: Candidate) -> set[str | None]:
-    """Return the earlier versions of the branch under review, as commit ids.
-
-    These are the commits that were returned to the agent for changes, and the pull request's head at each of
-    those times.
-    """
+    """Return the earlier versions of the branch under review, and of its pull request, as commit ids."""
     commits = set[str | None]()
-    for task in team_tasks.lineage_of(candidate.context.store, candidate.task):
-        if returned := returned_in(task.brief):
-            commits |= {returned.commit, returned.pull_request.head if returned.pull_request else None}
+    for earlier in candidate.rounds[:-1]:
+        if work := work_in(earlier.output):
+            commits.add(work.commit)
+        if state := pull_request_state.read(earlier.landing):
+            commits.add(state.record.head)
+    if returned := candidate.change.returned:
+        commits |= {returned.commit, returned.pull_request.head if returned.pull_request else None}
     return commits
 
 
 def _authors(candidate: Candidate, *, has_others: bool) -> tuple[str, ...]:
     """Return the ids of the tasks whose work is in `candidate`'s branch.
 
-    The task that the user enqueued comes first, followed by the tasks that fixed the branch. With
-    `has_others`, the subtasks and dependencies of all these tasks are added. Set it if the branch contains
-    other tasks' unmerged commits.
+    The change's own id comes first. With `has_others`, its subtasks and dependencies are added. Set it if the
+    branch contains other tasks' unmerged commits.
     """
-    lineage = team_tasks.lineage_of(candidate.context.store, candidate.task)
-    others = [task_id for task in lineage if has_others for task_id in (*task.children, *task.depends_on)]
-    own_ids = (
-        team_tasks.attempts_of(candidate.task)[0],
-        candidate.task.task_id,
-        *(task.task_id for task in lineage),
-    )
-    authors = list(dict.fromkeys((*own_ids, *others)))
+    task = candidate.task
+    others = (*task.children, *task.depends_on) if has_others else ()
+    authors = list(dict.fromkeys((candidate.change_id, task.task_id, *candidate.task_ids, *others)))
     while len('","'.join(authors)) > AUTHORS_CHARS_MAX:
         authors.pop()
     return tuple(authors)
@@ -262,7 +251,7 @@ def _baseline(repository: Repository, worktree: Worktree, candidate: Candidate, 
     conflict, or that the person was not shown, keep the target's content, so they are shown in full.
     """
     git = repository.clone.git
-    last_decided = _last_decided(candidate)
+    last_decided = _last_decided(candidate, repository.target)
     if last_decided is None:
         return None
     earlier, person = last_decided
@@ -306,7 +295,7 @@ def _with_context(
     review: Review, candidate: Candidate, whole: diffs.Diff, changes: diffs.Diff | None
 ) -> Review:
     """Return `review` with the task's description, the earlier comments and both diffs, cut to fit."""
-    brief = split_brief(candidate.task.brief)[0]
+    brief = own_input(candidate.task.brief)
     description = _cut(whole_request(brief) if brief else "", DESCRIPTION_BYTES_MAX)
     comments = _earlier_comments(candidate)
     room = CONTENT_CHARS_MAX - len(msgspec.json.encode([description, comments]))
@@ -320,33 +309,35 @@ def _with_context(
     )
 
 
-def _last_decided(candidate: Candidate) -> tuple[Review, str] | None:
-    """Return the newest review of an earlier round that a person has answered, and that person's name."""
-    store = candidate.context.store
-    lineage = team_tasks.lineage_of(store, candidate.task) if candidate.causes else []
-    rounds = [task for task in lineage if call_in(task.brief) == call_in(candidate.task.brief)]
-    chain = team_tasks.chain_of(store, rounds[0].task_id) if rounds else None
-    for landing in reversed(chain.landings if chain else []):
-        review = review_in(store.handover(landing.task_id).checkpoint)
-        is_earlier = landing.brief["task"] != candidate.task.task_id
-        if is_earlier and review and (answer := answer_to(store, landing.task_id, review)):
+def _last_decided(candidate: Candidate, into: str) -> tuple[Review, str] | None:
+    """Return the newest earlier review for the branch `into` that a person has answered, and their name."""
+    saved = (review_in(each.landing) for each in reversed(candidate.rounds[:-1]))
+    reviews = [review for review in saved if review and review.into == into]
+    asked = candidate.all_questions() if reviews else []
+    for review in reviews:
+        if answer := answer_to(asked, review):
             return review, answer[1]
     return None
 
 
+def reasons_for_rounds(candidate: Candidate) -> list[tuple[str, str]]:
+    """Return the `Cause` of each further round, with the text that its agent was given, oldest first."""
+    earlier = [each.why or "" for each in candidate.rounds[:-1]]
+    returned = candidate.change.returned
+    texts = [*earlier[:-1], returned.why] if returned else []
+    newest_first = zip(reversed(candidate.causes), reversed(texts), strict=False)
+    return [(cause, why) for cause, why in newest_first if why][::-1]
+
+
 def _earlier_comments(candidate: Candidate) -> tuple[str, ...]:
     """Return why each earlier round was sent back, oldest first. The newest are kept if space runs out."""
-    returns = (
-        returned_in(task.brief) for task in team_tasks.lineage_of(candidate.context.store, candidate.task)
-    )
-    by_round = {each.times: each for each in returns if each and each.why}  # a retry repeats its round
     kept = list[str]()
     room = COMMENTS_BYTES_MAX
-    for returned in reversed(by_round.values()):
+    for cause, why in reversed(reasons_for_rounds(candidate)):
         if room < REASON_BYTES_MAX:
             return ("[Earlier comments are omitted.]", *kept)
-        is_comment = returned.cause in (Cause.PERSON, Cause.REVIEWER, Cause.REDO)
-        kept.insert(0, _cut(returned.why, room if is_comment else REASON_BYTES_MAX))
+        is_comment = cause in (Cause.PERSON, Cause.REVIEWER, Cause.REDO)
+        kept.insert(0, _cut(why, room if is_comment else REASON_BYTES_MAX))
         room -= len(msgspec.json.encode(kept[0]))
     return tuple(kept)
 

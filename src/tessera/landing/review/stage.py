@@ -40,6 +40,8 @@ from tessera.changes.reviews.verdicts import (
     Verdict,
 )
 from tessera.changes.stored import Checked, Refused
+from tessera.core.limits import PAGE_MAX
+from tessera.core.paging import all_items
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened
 from tessera.landing.lifecycle import checkpoint, held_change
@@ -335,7 +337,8 @@ def _result_text(checked: Checked) -> str:
 
 def _answer(context: Context, review: Review) -> tuple[Verdict, str] | None:
     since = held_change.change_of(context).since  # an earlier round may have had the same commit
-    return preview.answer_to(context.store, [context.lease.task_id], review, since)
+    asked = all_items(context.store.questions, context.lease.task_id, limit=PAGE_MAX)
+    return preview.answer_to([each for each in asked if each.asked_at >= since], review)
 
 
 def _save(context: Context, review: Review) -> None:

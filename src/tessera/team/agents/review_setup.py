@@ -1,7 +1,7 @@
 """Choose who reviews each change, and give those reviewer agents to the review stage.
 
-A `Candidate` is a branch that waits to be merged. A `block` is an `[[agents]]` table of `swarm.toml`. The
-*lead*, which is the agent that delegated a change, may have named a reviewer or turned the review off.
+A `Candidate` is a branch that waits to be merged. A `block` is an `[[agents]]` table of `swarm.toml`. A
+change's assignment may name a reviewer, or turn the review off.
 
 Why: docs/decisions/team.md#a-lead-starts-the-teams-agents
 """
@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from tessera.changes.calls import Change, call_in
+from tessera.changes.assignments import Merge
 from tessera.changes.reviews.verdicts import review_in
 from tessera.changes.stored import Checkpoint
 from tessera.core.documents import lenient
@@ -48,7 +48,7 @@ def review_stage(
     runtime: Runtime,
     check: Check,
 ) -> Stage:
-    """Return the pre-merge step that enforces `[review]`, a lead's options and the default reviews.
+    """Return the pre-merge step that enforces `[review]`, a change's assignment and the default reviews.
 
     A review that has already begun is enforced even if this worker has no such section. Otherwise a worker
     with different settings could merge a commit that a person has rejected.
@@ -58,11 +58,11 @@ def review_stage(
     loading = threading.Lock()
 
     def stage(candidate: Candidate) -> Outcome | None:
-        change = call_in(candidate.task.brief).change
-        settings = replace(spec.review, person=spec.review.person or bool(change and change.needs_approval))
-        blocks = _reviewers(spec, candidate, change)
-        if change and not blocks:
-            checkpoint.save(candidate.context, "why_unreviewed", _why_unreviewed(spec, change))
+        merge = candidate.change.assignment.merge
+        settings = replace(spec.review, person=spec.review.person or merge.needs_approval)
+        blocks = _reviewers(spec, candidate, merge)
+        if not blocks:
+            checkpoint.save(candidate.context, "why_unreviewed", _why_unreviewed(spec, merge))
         has_begun = candidate.checked or review_in(candidate.context.handover.checkpoint)
         if not (settings.person or blocks or lacks_check or has_begun):
             return None
@@ -109,24 +109,23 @@ def describe_default_review(blocks: Iterable[Agents], environ: Mapping[str, str]
     return f"every change, by {names[0] if names else 'its own program'} in a fresh conversation"
 
 
-def _reviewers(spec: WorkerSpec, candidate: Candidate, change: Change | None) -> tuple[Agents, ...]:
-    """Return the agents that may review, in the order of preference. A lead cannot replace `[review]`'s."""
-    if spec.review.agent or change is None:
-        return tuple(filter(None, [spec.review.agent]))
-    # A lead names a reviewer by addressing the change to a merge worker (lander) that belongs to it.
-    if change.lander in spec.reviewers and not change.has_default_review:
-        blocks = [spec.reviewers[change.lander]]
-    elif spec.review.by_default and change.has_default_review:
-        saved = candidate.context.store.handover(candidate.task.task_id).checkpoint
-        author = lenient.convert(saved, Checkpoint) or Checkpoint()
+def _reviewers(spec: WorkerSpec, candidate: Candidate, merge: Merge) -> tuple[Agents, ...]:
+    """Return the agents that may review, in the order of preference. Nothing replaces that of `[review]`."""
+    if spec.review.agent:
+        return (spec.review.agent,)
+    # An assignment names a reviewer by the address of a merge worker (lander) that belongs to it.
+    if merge.lander in spec.reviewers and not merge.has_default_review:
+        blocks = [spec.reviewers[merge.lander]]
+    elif spec.review.by_default and merge.has_default_review:
+        author = lenient.convert(candidate.rounds[-1].agent, Checkpoint) or Checkpoint()
         blocks = default_reviewers(spec.reviewers.values(), author, os.environ)
     else:
         blocks = []
     return tuple(Agents(**{name: getattr(block, name) for name in _REVIEWER_FIELDS}) for block in blocks)
 
 
-def _why_unreviewed(spec: WorkerSpec, change: Change) -> str:
-    if not change.has_default_review:
+def _why_unreviewed(spec: WorkerSpec, merge: Merge) -> str:
+    if not merge.has_default_review:
         return "It was delegated without a review."
     if not spec.review.by_default:
         return "swarm.toml turns the default review off."

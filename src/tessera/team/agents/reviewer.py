@@ -21,22 +21,24 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from tessera.changes.calls import call_in
-from tessera.changes.names import REASONS, Cause
+from tessera.changes.change import REASONS, Cause
 from tessera.changes.problems import Kind
 from tessera.changes.reviews.diffs import Diff
 from tessera.changes.reviews.display import one_line, revealed
 from tessera.changes.reviews.verdicts import REQUEST_CHANGES, Comment, Review, Verdict
-from tessera.core.limits import SECOND_US
+from tessera.changes.usage import total_of
+from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.locations.store_urls import TASK_SCHEME
+from tessera.core.paging import all_items
 from tessera.core.runtime import Runtime
 from tessera.core.system.temporary_directories import TemporaryDirectory
-from tessera.landing.lifecycle import issue_messages, team_tasks
+from tessera.landing.lifecycle import held_change, issue_messages
 from tessera.landing.lifecycle.prompt_text import whole_request
-from tessera.landing.lifecycle.work import Returned, fitted, returned_in, split_brief
+from tessera.landing.lifecycle.work import fitted, own_input
 from tessera.landing.merging.candidate import Candidate
-from tessera.landing.review.preview import GaveUp, Limited, Preview, ReviewFailed
+from tessera.landing.review.preview import GaveUp, Limited, Preview, ReviewFailed, reasons_for_rounds
 from tessera.library import Tessera
+from tessera.models import Budget
 from tessera.repository import blockers, transcript, untrusted_files
 from tessera.repository.blockers import Blocked
 from tessera.repository.config import Agents
@@ -47,7 +49,7 @@ from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, Workspaces
 from tessera.team.agents import read_only_start
 from tessera.team.agents.agent_limits import Accounts, LimitApprovals
-from tessera.team.agents.budgets import budget_of, request_for_more
+from tessera.team.agents.budgets import request_for_more
 from tessera.team.agents.daily_budget import Allowance, Share, is_subscription
 from tessera.team.agents.handler import PROGRESS_CHARS_MAX
 from tessera.team.agents.launching import logins
@@ -142,7 +144,7 @@ class AgentReviewer:
     ) -> None:
         """Have the reviewer agent judge the trial merge `preview`, and pass its verdict to `save`."""
         context = candidate.context
-        if request_for_more(budget_of(context, self._block)):  # spent by earlier, interrupted conversations
+        if request_for_more(_budget_of_review(context, self._block)):  # spent by interrupted conversations
             raise GaveUp(_OVER_BUDGET)
         review_id = self._runtime.new_id("rv_")
         recorder = transcript.current()
@@ -179,21 +181,16 @@ class AgentReviewer:
         if preview.diff.limited(DIFF_CHARS_MAX).truncation:
             untrusted_files.remove(worktree.path, DIFF_FILE)
             untrusted_files.write(worktree.path, DIFF_FILE, numbered(preview.diff).encode())
-        store = candidate.context.store
-        brief, returned = split_brief(candidate.task.brief)
-        related_tasks = team_tasks.lineage_of(store, candidate.task)
-        returns = (returned_in(task.brief) for task in related_tasks)
-        reasons = (_reason_for(sent_back) for sent_back in returns if sent_back)
-        comments = [note.text for note in issue_messages.received(store, candidate.task)]
-        if call_in(brief).change:  # its lead may have corrected the task
-            messages = issue_messages.all_messages(store, (task.task_id for task in related_tasks))
-            comments = [*(note.text for note in messages), *(returned.requests if returned else ())]
+        returned = candidate.change.returned
+        reasons = (_reason_for(cause, why) for cause, why in reasons_for_rounds(candidate))
+        messages = issue_messages.all_messages(candidate.context.store, candidate.task_ids)
+        corrections = [*(note.text for note in messages), *(returned.requests if returned else ())]
         return _first_prompt(
             review_id,
             preview.review,
             preview.diff,
             preamble=self._block.prompt,
-            task="\n\n".join([whole_request(brief), *comments]),
+            task="\n\n".join([whole_request(own_input(candidate.task.brief)), *corrections]),
             conventions=_conventions(git, onto),
             earlier=list(dict.fromkeys(filter(None, reasons))),
         )
@@ -283,6 +280,18 @@ class _Jobs:
             self._jobs.setdefault(run.session, ModelJob(self._context)).note(run, status)
 
 
+def _budget_of_review(context: Context, block: Agents) -> Budget:
+    """Return the budget for this round's review. The task's earlier costs are those of other work."""
+    since = held_change.change_of(context).since
+    jobs = all_items(context.store.jobs, context.lease.task_id, limit=PAGE_MAX)
+    calls = [(job.cost_usd, job.usage) for job in jobs if job.created_at >= since]
+    used = total_of(calls)
+    unpriced = total_of(call for call in calls if call[0] is None)
+    return Budget(
+        block.task_usd or None, block.task_tokens or None, used.usd, used.tokens, None, unpriced.tokens
+    )
+
+
 async def _converse(agent: Agent, review_id: str, request: str) -> Verdict:
     problem = ""
     for _ in range(ANSWERS_MAX):
@@ -343,14 +352,14 @@ def _first_prompt(
     return "\n\n".join(filter(None, parts))
 
 
-def _reason_for(returned: Returned) -> str:
+def _reason_for(cause: str, why: str) -> str:
     """Return why the author had a further round, or "" for a request that is shown as part of the task."""
-    if returned.cause in (Cause.PERSON, Cause.REVIEWER):
-        return returned.why
-    if returned.cause not in (Cause.MERGE_QUEUE, Cause.CONFLICT, Cause.GATES):
+    if cause in (Cause.PERSON, Cause.REVIEWER):
+        return why
+    if cause not in (Cause.MERGE_QUEUE, Cause.CONFLICT, Cause.GATES):
         return ""
-    headline = fitted(revealed(returned.why.partition("\n")[0]), HEADLINE_BYTES_MAX)
-    return f"The change went back to its author, because {REASONS[returned.cause]}: {headline}"
+    headline = fitted(revealed(why.partition("\n")[0]), HEADLINE_BYTES_MAX)
+    return f"The change went back to its author, because {REASONS[cause]}: {headline}"
 
 
 def correction_prompt(review_id: str, problem: str) -> str:
