@@ -23,7 +23,7 @@ from tessera.changes.failures import failure_line
 from tessera.changes.problems import Kind, kind_of
 from tessera.core.canonical_json import json_text
 from tessera.core.error_causes import cause_of
-from tessera.core.errors import NotFound, TesseraError
+from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import instant_us
@@ -129,13 +129,8 @@ class BranchCheck:
         if len(self.group) > 1 or result.failure:
             return False
         (candidate,) = self.group
-        if not candidate.causes:
-            return result.started_at >= _landing_since(candidate.context)
-        try:
-            first_task = candidate.context.store.task(candidate.task_ids[0])
-        except NotFound:  # retention has removed it
-            return False
-        return result.started_at >= instant_us(first_task.created_at)
+        first = next((each.submitted_at for each in candidate.rounds if each.submitted_at), None)
+        return first is not None and result.started_at >= instant_us(first)
 
     def target_failure(self, failure: CheckFailure | None) -> CheckFailure | None:
         """Return what fails on the target, apart from single tests, given a branch's `failure`."""

@@ -195,10 +195,9 @@ def _inherit(candidate: Candidate) -> Reply:
     previous_work = work_in(previous.output) or work
     reply = lenient.convert(saved, Reply, key=_REPLY_KEY) or Reply(previous_work.message)
     for question in candidate.all_questions():
-        subject = question.subject or {}
         is_allowed = question.purpose == "landing" and question.answer == ALLOW
-        if is_allowed and subject.get("branch") == previous_work.branch:  # each round has its own branch
-            reply = replace(reply, allowed=(*reply.allowed, risks_in(subject)))
+        if is_allowed and previous.submitted_at and question.asked_at >= previous.submitted_at:
+            reply = replace(reply, allowed=(*reply.allowed, risks_in(question.subject or {})))
     if state := pull_request_state.read(saved):
         reply = replace(reply, checked=state.checked)
     if review := review_in(saved):

@@ -461,12 +461,9 @@ class MergeQueue:
         if lost := [each for each in group if not destinations.announce_move(each.context, batch.tips[each])]:
             destinations.retract_moves(each.context for each in group)
             self._decide(lost, Postponed())
-        elif any(
-            rival_attempts.is_contested(self._repository.clone.git, member, self._destination)
-            for member in group
-        ):
+        elif held := rival_attempts.confirm_pick(group[0]):  # an attempt is alone in its batch
             destinations.retract_moves(each.context for each in group)
-            self._decide(group, Postponed(self._runtime.uniform(0.2, 2)))
+            self._decide(group, held)
         elif batch.tip == batch.base.tip or self._move_target(batch):
             self._checker.note_target(batch.result or CheckResult())
             self._watch.landed()

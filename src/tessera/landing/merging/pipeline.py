@@ -37,7 +37,7 @@ from tessera.landing.lifecycle.outcomes import (
     Postponed,
     Redundant,
 )
-from tessera.landing.merging import destinations, merged_bases, rival_attempts
+from tessera.landing.merging import destinations, merged_bases
 from tessera.landing.merging.candidate import REDUNDANT_KEY, Candidate, load, with_reply
 from tessera.landing.merging.destinations import Destination
 from tessera.landing.provenance.attester import Attester
@@ -155,8 +155,6 @@ class Pipeline:
         state = self._repository.clone.state
         blocked_hosts.apply_answers(context, state)
         try:
-            if dropped := rival_attempts.drop_if_lost(candidate):
-                return self._conclude(candidate, dropped)
             if candidate.is_unchanged:
                 return self._conclude(candidate, self._accept(candidate))
             if postponed := self._hold(candidate, ()):
