@@ -98,9 +98,13 @@ class HandOn(Struct, frozen=True):
     Attributes:
         send: Makes the request, given an async store, the task's id and the fencing token. It must be safe to
             repeat, and return an `Advanced`.
+        event: The event that it sends, for wrappers of the handler.
+        output: The agent's output, if it sends one.
     """
 
     send: Callable[[Any, str, int], Awaitable[Any]]
+    event: Any = None
+    output: Any = None
 
 
 class Stopped(Exception):

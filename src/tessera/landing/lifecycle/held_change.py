@@ -6,6 +6,7 @@ that asked for it, so `hold` hides the earlier ones from the context.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary
@@ -19,7 +20,7 @@ from tessera.worker.outcomes import HandOn
 
 if TYPE_CHECKING:
     from tessera.changes.change import Change
-    from tessera.library import Tessera
+    from tessera.client.asynchronous import AsyncTessera
     from tessera.worker import Context
 
 _held: Final[WeakKeyDictionary[Context, StoredChange]] = WeakKeyDictionary()
@@ -62,9 +63,9 @@ def report(event: AnyEvent, output: Any = None, then: Callable[[], object] = lam
     `output` is the agent's.
     """
 
-    def apply(store: Tessera, task_id: str, token: int) -> Advanced:
-        advanced = store.advance_code_change(task_id, event, fencing_token=token, output=output)
-        then()
+    async def apply(store: AsyncTessera, task_id: str, token: int) -> Advanced:
+        advanced = await store.advance_code_change(task_id, event, fencing_token=token, output=output)
+        await asyncio.to_thread(then)
         return advanced
 
-    return HandOn(apply)
+    return HandOn(apply, event, output)

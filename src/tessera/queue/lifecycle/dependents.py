@@ -14,11 +14,12 @@ from tessera.core import needs
 from tessera.core.canonical_json import json_text
 from tessera.core.purposes import meaning_of
 from tessera.core.runtime import Runtime
-from tessera.core.states import ENDED, READY, WAITING
+from tessera.core.states import ENDED, INPUT, READY, WAITING
 from tessera.core.text import label_text
 from tessera.queue.parking import blocked_tasks
-from tessera.queue.rows import TaskRow
+from tessera.queue.rows import DependencyQuestion, TaskRow
 from tessera.queue.state import label_index, tasks, transitions
+from tessera.queue.state.lineages import Lineages
 from tessera.storage.port import Transaction
 
 
@@ -42,28 +43,58 @@ def pass_on(old_id: str, new_id: str, tx: Transaction, runtime: Runtime) -> int:
     return len(waiting)
 
 
-class Relinking:
-    """Replaces the dependency `old` of some tasks with `new`. The constructor only reads."""
+def extend(old_id: str, new_id: str, tx: Transaction) -> None:
+    """Let the tasks that depend on one task, and have not started, also wait for another."""
+    rows = tasks.tasks_by_id(tx, [old_id, new_id])
+    waiting = waiting_for(tx, rows[old_id])
+    questions = _questions_about(tx, rows[old_id], waiting)
+    if unstarted := [task for task in waiting if not task.attempts or task.serial in questions]:
+        Relinking(tx, rows[old_id], rows[new_id], unstarted, keeps_old=True).write(tx)
 
-    def __init__(self, tx: Transaction, old: TaskRow, new: TaskRow, dependents: Sequence[TaskRow]) -> None:
+
+def _questions_about(
+    tx: Transaction, old: TaskRow, dependents: Sequence[TaskRow]
+) -> dict[int, DependencyQuestion]:
+    """Return the questions with which tasks are parked because of what has become of `old`, by serial."""
+    task_ids = {old.task_id, *(member.task_id for member in Lineages(tx, [old.serial]).members(old.serial))}
+    questions = {}
+    for task in (task for task in dependents if task.wait_reason == INPUT):
+        row = tx.one("question_of_park", serial=task.serial, park=task.parks)
+        purpose, subject = meaning_of(row and row.purpose, row and row.subject)
+        if purpose in ("dependency", "empty_dependency") and subject.get("task") in task_ids:
+            questions[task.serial] = DependencyQuestion(
+                row.question_id, task.serial, task.parks, None, None, None
+            )
+    return questions
+
+
+class Relinking:
+    """Gives some tasks the dependency `new`, normally in place of `old`. The constructor only reads."""
+
+    def __init__(
+        self,
+        tx: Transaction,
+        old: TaskRow,
+        new: TaskRow,
+        dependents: Sequence[TaskRow],
+        *,
+        keeps_old: bool = False,
+    ) -> None:
         self._old = old
         self._new = new
         self._dependents = dependents
+        self._keeps_old = keeps_old
         links = tx.all("dependents_of", serials=json_text([new.serial]))
         self._linked = {link.dependent for link in links} | {new.serial}
-        self._questions = {
-            question.serial: question
-            for question in blocked_tasks.open_questions(tx, dependents)
-            if meaning_of(None, question.subject)[1].get("task") == old.task_id
-        }
+        self._questions = _questions_about(tx, old, dependents)
 
     def write(self, tx: Transaction) -> None:
-        """Change the links, and resume the tasks that were parked because `old` had failed."""
+        """Change the links, and resume the tasks that were parked because of `old`."""
         for task in self._dependents:
             self._write_task(tx, task)
-        tx.write(
-            "unlink_dependencies", links=json_text([[self._old.serial, t.serial] for t in self._dependents])
-        )
+        if not self._keeps_old:
+            links = [[self._old.serial, task.serial] for task in self._dependents]
+            tx.write("unlink_dependencies", links=json_text(links))
         for task in self._dependents:
             if task.serial not in self._linked:
                 tasks.link(tx, task.task_id, [self._new.task_id])
