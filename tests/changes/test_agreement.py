@@ -124,7 +124,7 @@ def cli(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cli:
 
 @pytest.fixture
 def store(cli: Cli) -> Iterator[Tessera]:
-    with tessera.open(cli.env["TESSERA_STORE"], create=True) as store:
+    with tessera.open(cli.env["TESSERA_STORE"]) as store:
         yield store
 
 

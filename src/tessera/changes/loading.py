@@ -19,6 +19,7 @@ from tessera.changes.reviews.verdicts import APPROVE
 from tessera.changes.state import FINAL_STAGES, Facts, Need, Stage, State, state_of
 from tessera.core.canonical_json import json_text
 from tessera.core.documents import lenient
+from tessera.core.names import LANDING_KIND
 from tessera.core.redaction import redact
 from tessera.core.states import (
     CANCELLED,
@@ -132,10 +133,10 @@ class Loader:
         return is_complete
 
     def add_landing(self) -> None:
-        """Load up to `TASKS_MAX` unfinished changes that the merge worker has."""
+        """Load up to `TASKS_MAX` changes that are queued for the merge worker, or that it holds."""
         queues = json_text(sorted(self._names))
-        found, _ = reading.page(self.tx, queues, phase=Phase.LANDING, unfinished=True, limit=TASKS_MAX)
-        self.add(each.task for each in found)
+        rows = self.tx.all("active_landings", queues=queues, kind=LANDING_KIND, limit=TASKS_MAX)
+        self.add(tasks.numbered(self.tx, {row.value for row in rows}).values())
 
     def add(self, rows: Iterable[TaskRow]) -> None:
         """Load the changes of the tasks in `rows`, and the calls whose work a workflow's change continues."""

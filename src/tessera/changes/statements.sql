@@ -8,6 +8,12 @@ from (
   cross join jobs m on m.job = s.job
 order by s.job;
 
+-- name: active_landings
+-- row: Scalar
+-- The serials of up to `limit` ready or leased tasks in `queues` (a JSON array) that are routed, or have the kind `kind`.
+select t.serial as value from lanes a cross join tasks t on t.lane = a.lane and t.state in (0, 1)
+where a.queue in integers(:queues) and (t.own_uses is not null or a.kind = :kind) order by t.serial limit :limit;
+
 -- name: progress_of_tasks
 -- row: ProgressRow
 -- The latest progress report and checkpoint of each task in the JSON array `serials`.
