@@ -41,7 +41,7 @@ def test_a_retry_resumes_a_dependent_without_a_worker(project: Project, workers:
     project.store.cancel("a")
     assert 'needs "Do a", which was cancelled' in workers.work()
 
-    workers.scripts(project.store.requeue("a"), "touch a")
+    workers.scripts(project.store.requeue_tasks(["a"]).requeued["a"], "touch a")
 
     assert project.store.questions(open=True).questions == []
     workers.drain()
@@ -68,11 +68,11 @@ def test_only_a_new_conversation_gets_a_message_again(
 
 @pytest.mark.costly
 def test_a_permission_ends_with_its_round(project: Project, workers: Workers) -> None:
-    project.task("a", "run touch a")
+    project.task("a", "run cp README asked")
     workers.work(program=AGENT, answer_wait_seconds=0)
     question = answer(project, "a", "allow")
     workers.work(program=AGENT, answer_wait_seconds=0)
-    send_back(project, "> run touch a", Cause.REVIEWER)
+    send_back(project, "> run cp README asked", Cause.REVIEWER)
 
     workers.work(program=AGENT, answer_wait_seconds=0)
 
