@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from tessera.changes.assignments import Delivery
 from tessera.changes.change import Phase
+from tessera.changes.models import StoredChange
 from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
 from tessera.core.limits import SECOND_US
@@ -26,7 +27,6 @@ from tessera.core.runtime import Runtime
 from tessera.core.system.child_process import SupervisedProcess
 from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
-from tessera.monitoring.triage.models import FoundTask
 from tessera.repository import blockers
 from tessera.repository.blockers import Blocked
 from tessera.repository.config import Agents
@@ -38,7 +38,7 @@ from tessera.repository.worker_spec import WorkerSpec
 from tessera.team.setup import agreed_settings
 from tessera.team.started.records import Records
 from tessera.team.supervisor import locks, validation
-from tessera.team.supervisor.lead_tasks import UNFINISHED, LeadTasks, only_for_lead_tasks
+from tessera.team.supervisor.lead_tasks import LeadTasks, only_for_lead_tasks
 from tessera.team.supervisor.processes import Signals, stop_all
 from tessera.team.supervisor.supervisor import Ending, Supervisor
 
@@ -50,7 +50,6 @@ BROKEN_SECONDS: Final = 60  # until a worker that could not run is tried again
 # A blocked task is retried after a fraction of the time for which it has been blocked, within these bounds.
 RETRY_SECONDS_MIN: Final = 30
 RETRY_SECONDS_MAX: Final = 600
-CHANGES_READ_MAX: Final = 10
 _NANOSECONDS_PER_US: Final = 1_000
 
 
@@ -85,7 +84,9 @@ class BackgroundSupervisor(Supervisor):
         self._last_error = ""
         self._head = content_of(repository.checkout.git_dir / "HEAD")
         # An earlier supervisor may have been killed, or the repository may have moved from under its workers.
-        holders = {task.worker for task in lead_tasks.tasks(store, "leased")}
+        holders = {
+            found.task.worker for found in lead_tasks.unfinished(store) if found.task.state == "leased"
+        }
         self._clean_up(lambda worker: worker in holders or self._is_own_worker(worker))
 
     def run(self, signals: Signals) -> bool:
@@ -160,11 +161,11 @@ class BackgroundSupervisor(Supervisor):
             name: (reason, retry_us) for name, (reason, retry_us) in self._broken.items() if retry_us > now_us
         }
         available = self._lead_tasks.report(store, broken)
-        tasks = list(self._lead_tasks.tasks(store, "ready", "leased"))
-        if tasks or self._has_unfinished_work():
+        changes = self._lead_tasks.unfinished(store)
+        if changes or self._is_checkout_incomplete():
             self._unfinished_at_us = now_us
-        self._follow_checkout(tasks)
-        needed = self._read_demand(tasks, available)
+        self._follow_checkout(changes)
+        needed = self._read_demand(changes, available)
         has_changes = any(needed.busy.intersection(lander.addresses) for lander in self._landers)
         for spec in self._landers if self._is_finishing else [*self._landers, *self._agents]:
             process = next((each for each in self._processes if each.name == spec.name), None)
@@ -180,36 +181,43 @@ class BackgroundSupervisor(Supervisor):
         is_busy = any(self._was_busy(name, now_us) for name in self._busy_at_us)
         self._lead_tasks.publish(is_resting=not is_busy)
 
-    def _follow_checkout(self, tasks: Sequence[FoundTask]) -> None:
+    def _follow_checkout(self, changes: Sequence[StoredChange]) -> None:
         """Stop idle workers after a `git switch`. They keep the first branch as the default target."""
         head = content_of(self._repository.checkout.git_dir / "HEAD")
-        if head == self._head or any(task.state == "leased" for task in tasks):
-            return
-        if not self._lead_tasks.is_landing(self._store):
+        is_busy = any(
+            found.task.state == "leased" or found.change.phase is Phase.LANDING for found in changes
+        )
+        if head != self._head and not is_busy:
             self._head = head
             for process in [*self._processes]:
                 self._remove_worker(process)
 
-    def _read_demand(self, tasks: Sequence[FoundTask], available: Container[str]) -> _Demand:
-        """Return the demand of the ready and leased `tasks`. Only `available` recipients can start one."""
+    def _read_demand(self, changes: Sequence[StoredChange], available: Container[str]) -> _Demand:
+        """Return the demand of the unfinished `changes`. Only `available` recipients can start one."""
+        demand = _Demand(set(), set())
+        if not changes:
+            return demand
         store = self._store
-        address_of = self._lead_tasks.address_of
         now_us = self._runtime.now_us()
-        is_paused = bool(tasks) and any(queue.paused for queue in store.queues() if queue.name == TEAM_QUEUE)
-        can_start = () if is_paused else available
-        tasks = [task for task in tasks if task.state == "leased" or address_of(task) in can_start]
+        is_paused = any(queue.paused for queue in store.queues() if queue.name == TEAM_QUEUE)
         problems = {problem.task_id: problem for problem in blockers.open_questions(store, TEAM_QUEUE)}
-        runnable = [task for task in tasks if task.task_id not in problems]
-        demand = _Demand({*map(address_of, runnable), *_next_landers(store, runnable, available)}, set())
         changed_us = _last_git_write_us(self._repository.checkout) if problems else 0
-        for task in tasks:
-            tried_us = instant_us(task.updated_at)
+        for found in changes:
+            task = found.task
+            address = self._lead_tasks.address_of(found)
+            can_start = task.state == "ready" and address in available and not is_paused
+            if not (can_start or task.state == "leased"):
+                continue
             problem = problems.get(task.task_id)
-            is_due = problem and now_us - tried_us >= _retry_delay_us(problem.asked_at, now_us)
-            if task.state == "leased" or is_due:
-                demand.briefly.add(address_of(task))
-            if task.state == "ready" and problem and tried_us < changed_us <= now_us:
-                demand.busy.add(address_of(task))
+            tried_us = instant_us(task.updated_at)
+            if problem is None:
+                demand.busy.add(address)
+                # Its lander starts while its agent works, so that the finished change need not wait for it.
+                demand.busy.update(lander for lander in _landers_of(found) if lander in available)
+            elif can_start and tried_us < changed_us <= now_us:
+                demand.busy.add(address)
+            elif task.state == "leased" or now_us - tried_us >= _retry_delay_us(problem.asked_at, now_us):
+                demand.briefly.add(address)
         return demand
 
     def _add_worker(self, spec: WorkerSpec) -> SupervisedProcess | None:
@@ -245,7 +253,7 @@ class BackgroundSupervisor(Supervisor):
 
     def _has_unfinished_work(self) -> bool:
         """Return True if a task of this repository, or an update of its checkout, is unfinished."""
-        return self._is_checkout_incomplete() or any(self._lead_tasks.tasks(self._store, *UNFINISHED))
+        return self._is_checkout_incomplete() or bool(self._lead_tasks.unfinished(self._store))
 
     def _is_checkout_incomplete(self) -> bool:
         return bool(checkout_update.incomplete(self._records.repository.state))
@@ -258,14 +266,11 @@ class _Demand(NamedTuple):
     briefly: set[str]  # only to retry a blocked task
 
 
-def _next_landers(store: Tessera, tasks: Sequence[FoundTask], available: Container[str]) -> set[str]:
-    """Return the landers of changes that agents work on. They start now, so that no change waits for one."""
-    task_ids = [task.task_id for task in tasks[:CHANGES_READ_MAX]]
-    changes = store.code_changes(task_ids=task_ids, phase=Phase.WORKING).changes if task_ids else []
-    assignments = (found.change.assignment for found in changes)
-    merges = (each.merge for each in assignments if each.delivery in (Delivery.MERGE, Delivery.FILES))
-    landers = {merge.lander or DEFAULT_LANDER for merge in merges}
-    return {lander for lander in landers if lander in available}
+def _landers_of(found: StoredChange) -> list[str]:
+    """Return the address of a change's merge worker, if it needs one."""
+    assignment = found.change.assignment
+    lands = assignment.delivery in (Delivery.MERGE, Delivery.FILES)
+    return [assignment.merge.lander or DEFAULT_LANDER] if lands else []
 
 
 def _retry_delay_us(blocked_at: str, now_us: int) -> float:

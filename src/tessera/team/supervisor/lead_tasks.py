@@ -12,10 +12,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from tessera.changes.change import Phase
+from tessera.changes.lookups import all_changes
+from tessera.changes.models import StoredChange
 from tessera.changes.names import LIMITS_QUEUE
 from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.errors import Forbidden, NotFound, TesseraError
@@ -24,10 +27,8 @@ from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
 from tessera.landing.lifecycle import other_clones
-from tessera.landing.lifecycle.team_tasks import find_all
 from tessera.landing.review import unchecked
 from tessera.library import Tessera
-from tessera.monitoring.triage.models import FoundTask
 from tessera.queue.models import Question
 from tessera.repository import blockers
 from tessera.repository.config import Agents, Provenance, TeamConfig
@@ -45,8 +46,6 @@ from tessera.team.verification import gate
 from tessera.team.verification.baseline import digest_of
 from tessera.wake.presence import this_process
 
-UNFINISHED: Final = ("ready", "leased", "waiting")
-
 
 class LeadTasks:
     """The tasks of one repository's leads, as its supervisor sees them."""
@@ -57,7 +56,6 @@ class LeadTasks:
         self._runtime = runtime
         self._report = SupervisorReport(this_process(), is_on_demand)
         self._routes: list[_Route] = []
-        self._landers: tuple[str, ...] = ()  # their addresses
         self._settings_digest = ""
 
     def assign_to(
@@ -112,7 +110,6 @@ class LeadTasks:
         if not settings.review.agent:  # this address stands for the default review
             needed[consent.lander(ANY)] = [*programs] if programs and settings.review.by_default else [None]
             needed[DEFAULT_LANDER] = needed[consent.lander(ANY)]
-        self._landers = spec.addresses
         self._routes += (self._route(to, spec, block) for to, blocks in needed.items() for block in blocks)
         return spec
 
@@ -159,28 +156,30 @@ class LeadTasks:
 
     def is_landing(self, store: Tessera) -> bool:
         """Return True if such a task is with the merge worker."""
-        return any(self.address_of(task) in self._landers for task in self._runnable(store))
+        return any(found.change.phase is Phase.LANDING for found in self._runnable(store))
 
-    def _runnable(self, store: Tessera) -> Iterator[FoundTask]:
+    def _runnable(self, store: Tessera) -> Iterator[StoredChange]:
         served = {address for address, obstacle in (self._report.obstacles or {}).items() if not obstacle}
         blocked = {asked.task_id for asked in blockers.open_questions(store, TEAM_QUEUE)}
-        tasks = (task for task in self.tasks(store, "ready", "leased") if task.task_id not in blocked)
-        return (task for task in tasks if task.state == "leased" or self.address_of(task) in served)
+        for found in self.unfinished(store):
+            can_start = found.task.state == "ready" and self.address_of(found) in served
+            if (can_start or found.task.state == "leased") and found.task.task_id not in blocked:
+                yield found
 
-    def address_of(self, task: FoundTask) -> str:
-        """Return the address of the workers that a task needs now: its agents, or else its lander."""
-        return stalls.address_of(task.labels, self._consent)
+    def address_of(self, found: StoredChange) -> str:
+        """Return the address of the workers that a change needs now: its agents, or else its lander."""
+        return found.task.route or stalls.address_of(found.task.labels, self._consent)
 
     def release_snapshots(self, store: Tessera, repository: Repository) -> None:
         """Let git collect the snapshots, unless a task is unfinished. Retries work for two more weeks."""
         git = repository.clone.git
-        if (refs := git.refs(SNAPSHOT_REFS)) and not any(self.tasks(store, *UNFINISHED)):
+        if (refs := git.refs(SNAPSHOT_REFS)) and not self.unfinished(store):
             git.run("update-ref", "--stdin", stdin="".join(f"delete {ref}\n" for ref in refs).encode())
 
-    def tasks(self, store: Tessera, *states: str) -> Iterator[FoundTask]:
-        """Return this repository's tasks in these states. Others may share the queue."""
-        tasks = (task for state in states for task in find_all(store, TEAM_QUEUE, state=state))
-        return (task for task in tasks if stalls.is_teams(task.labels, self._consent.team))
+    def unfinished(self, store: Tessera) -> list[StoredChange]:
+        """Return this repository's unfinished changes. Others may share the queue."""
+        changes = all_changes(store, TEAM_QUEUE, unfinished=True)
+        return [found for found in changes if stalls.is_teams(found.task.labels, self._consent.team)]
 
 
 def only_for_lead_tasks(settings: TeamConfig) -> TeamConfig:
