@@ -1,6 +1,6 @@
 """What a lead and its agents hear of competing attempts. All durations are simulated."""
 
-from types import SimpleNamespace
+from unittest import mock
 
 import msgspec
 import pytest
@@ -14,6 +14,7 @@ from tessera.changes.reviews.verdicts import Review
 from tessera.changes.stored import Landed
 from tessera.core.names import TEAM_QUEUE
 from tessera.core.task_addresses import reserved_address
+from tessera.landing.lifecycle import held_change
 from tessera.team.agents import agent_tools, prompts
 from tessera.team.lead.stalls import Stalls
 from tessera.team.started.starter import Starter
@@ -99,7 +100,8 @@ def test_no_lesson_search_or_list_shows_a_rival(store):
     stranger = store.claim(TEAM_QUEUE, "w")
 
     def hears(lease):
-        context = SimpleNamespace(store=store, lease=lease, lost=False)
+        context = mock.Mock(store=store, lease=lease, lost=False, handover=store.handover(lease.task_id))
+        held_change.hold(context)
         requests = {
             "overview": {"state": "dead"},
             "match_reflex": {"query": TEXT},

@@ -132,7 +132,8 @@ class Starter:
 
     def has_branch(self, name: str) -> bool:
         """Return True if the lead's repository has a branch."""
-        assert self._records is not None
+        if self._records is None:
+            return False
         argv = ("git", "-C", self._records.repository.state, "show-ref", "--verify", f"refs/heads/{name}")
         try:
             return subprocess.run(argv, capture_output=True, check=False).returncode == 0  # noqa: S603
