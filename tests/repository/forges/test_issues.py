@@ -15,10 +15,9 @@ from tessera.changes.change import Ending
 from tessera.changes.events import Redirected, Submitted
 from tessera.changes.problems import Kind, kind_of
 from tessera.core.errors import Forbidden
-from tessera.core.needs import ANSWER_SCHEMA
+from tessera.core.needs import ANSWER_SCHEMA, RUN
 from tessera.core.runtime import real_runtime
 from tessera.landing import poller
-from tessera.landing.dependencies import blocked
 from tessera.landing.issues import issue_tasks, source
 from tessera.landing.issues.source import IssueSource
 from tessera.landing.lifecycle import origin
@@ -256,7 +255,7 @@ def test_a_dependent_waits_until_an_issue_without_changes_is_closed(issues, stor
         subject={"task": issues.id(first)},
     )
     issues.settle()
-    assert blocked.may_run_anyway(store.questions(lease.task_id).questions)
+    assert store.questions(lease.task_id).questions[-1].answer == RUN
 
 
 def test_an_issue_that_is_reopened_after_its_merge_gets_a_new_task(issues, store):
