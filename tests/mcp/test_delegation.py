@@ -247,7 +247,7 @@ def test_the_store_refuses_every_decision_to_the_key(
     lease = workers.claim()
     with pytest.raises(Forbidden, match="delegate"):
         restricted.reclaim(lease.task_id, lease.fencing_token)
-    with pytest.raises(Forbidden, match="delegate"):
+    with pytest.raises(ScopeDenied):
         restricted.advance_code_change(
             lease.task_id, Submitted(None, False), fencing_token=lease.fencing_token
         )

@@ -108,7 +108,7 @@ def test_no_lesson_search_or_list_shows_a_rival(store):
             "search_nouns": {"query": TEXT},
         }
         found = [agent_tools.run_operation(context, *request) for request in requests.items()]
-        return [rival.task_id in str(each) for each in (*found, prompts.related_work(store, lease, TEXT))]
+        return [rival.task_id in str(each) for each in (*found, prompts.related_work(context))]
 
     assert hears(stranger) == [True] * 4
     assert hears(own) == [False] * 4

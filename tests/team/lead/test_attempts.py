@@ -108,22 +108,21 @@ def test_one_lands_if_all_are_approved_at_once_and_no_retry_lands_another(team, 
     assert len(exports(project)) == 1
     loser = next(each for each in task_ids if is_dropped(project, each))
     project.git("reset", "--quiet", "--keep", "main~")
-    assert "another attempt has landed" in project.run("retry", loser, "-m", "Again", code=1)
-    project.run("retry", f"land:{loser}")
-    until(lambda: len(chain_of(project.store, loser).landings) == 2 and is_dropped(project, loser), 60)
+    for options in ([], ["-m", "Again"]):
+        assert "picked another attempt" in project.run("retry", loser, *options, code=1)
+    assert not project.store.code_changes(unfinished=True).changes
     assert exports(project) == []
 
 
-def test_a_pick_stops_a_rival_that_is_at_work_and_its_retry_starts_no_agent(team, project, lead):
+def test_a_pick_stops_a_rival_that_is_at_work_and_it_cannot_be_retried(team, project, lead):
     first, second = attempt(lead, OWN_FILE, "sh test -e export-1 || sleep 600")
     lead.until(first, ASKS)
 
     project.run("answer", first, "approve")
 
     lead.until(second, "was dropped")
-    project.run("retry", second)
-    until(lambda: len(chain_of(project.store, second).tasks) == 2 and is_dropped(project, second), 60)
-    assert prompts(project, chain_of(project.store, second).last.task_id) == []
+    assert "picked another attempt" in project.run("retry", second, code=1)
+    assert project.store.code_change(second).task_ids == [second]
 
 
 def test_the_others_wait_while_the_picked_one_cannot_land(team, project, lead):
@@ -203,28 +202,27 @@ def test_rivals_in_one_batch_do_not_both_land(project, workers):
 
 
 def test_an_attempt_that_has_landed_wins_before_it_can_report_that(project, workers, monkeypatch):
-    def interrupted(_):
+    def interrupted(*arguments):
+        advance(*arguments)
         raise Blocked(Kind.SETUP, "The lander has stopped.")
 
     approved_rivals(project)
+    advance = Destination.advance
     with monkeypatch.context() as patch:
-        patch.setattr(Attempts, "drop_rivals", interrupted)
+        patch.setattr(Destination, "advance", interrupted)
         workers.land()
 
-    assert (project.store.task("land:a").state, is_dropped(project, "b")) == ("ready", True)
+    assert (project.store.task("a").state, is_dropped(project, "b")) == ("ready", True)
     assert "landed: Do a" in workers.land()
     assert files(project) == {"a.txt"}
 
 
-@pytest.mark.parametrize(
-    ("owner", "step", "winner"), [(destinations, "announce_move", "b"), (Destination, "advance", "a")]
-)
+@pytest.mark.parametrize(("owner", "step"), [(destinations, "announce_move"), (Destination, "advance")])
 def test_only_one_of_two_concurrent_landers_tries_to_move_the_target(
-    project, workers, monkeypatch, owner, step, winner
+    project, workers, monkeypatch, owner, step
 ):
     """Uncommitted files, unlike a branch, would accept both moves."""
     approved_rivals(project)
-    monkeypatch.setattr(Attempts, "drop_rivals", lambda _: None)
     moves = mock.create_autospec(Destination.advance, side_effect=Destination.advance)
     monkeypatch.setattr(Destination, "advance", moves)
     original = getattr(owner, step)
@@ -239,8 +237,8 @@ def test_only_one_of_two_concurrent_landers_tries_to_move_the_target(
     workers.land()
     workers.land()
 
-    assert (files(project), moves.call_count) == ({f"{winner}.txt"}, 1)
-    assert [is_dropped(project, each) for each in "ab"] == [each != winner for each in "ab"]
+    (loser,) = (name for name in "ab" if is_dropped(project, name))
+    assert (files(project), moves.call_count) == ({"a.txt", "b.txt"} - {f"{loser}.txt"}, 1)
 
 
 @pytest.mark.parametrize("place", [{"branch": "export"}, {"uncommitted": True}])

@@ -56,7 +56,7 @@ class Reporter:
         self._session = session
         self._list = sent
         self._runtime = runtime
-        self._stalls = Stalls(session, sent)
+        self._stalls = Stalls(session)
         self._wakes = ResultWakes(session)
         self._woken: dict[str, SentTask] = {}  # ended tasks that a wake has shown, and `status` has not
         self._seen: set[str] = set()  # the questions, stalls and notes that the agent has been shown

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from tessera.changes.change import Ending, Phase
+from tessera.changes.change import Ending
 from tessera.changes.lookups import find_change
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.paging import all_items
@@ -30,7 +30,6 @@ class Facts(NamedTuple):
     """What the store's list does not show of a task. The defaults are those of one that is not a change."""
 
     is_change: bool = False  # its work is to land
-    is_landing: bool = False  # the merge worker has it
     ending: Ending | None = None
     attempts: tuple[str, ...] = ()
     awaits_pick: bool = False
@@ -140,7 +139,6 @@ class SentList:
         asked = store.question(task.question_id) if attempts and task.question_id else None
         return Facts(
             is_change=merge_of(found) is not None,
-            is_landing=change.phase is Phase.LANDING,
             ending=change.ending,
             attempts=attempts,
             awaits_pick=asked is not None and asked.purpose == "review",

@@ -2,7 +2,7 @@
 
 A task is *stalled* if it makes no progress. `is_started` is true if Tessera starts an agent for the task;
 what holds such a task back is an *obstacle*. Other tasks go to running agents or workers, and what holds them
-back is *trouble*.
+back is *trouble*. A task has a `route` while the merge worker has it.
 """
 
 from __future__ import annotations
@@ -27,7 +27,6 @@ from tessera.monitoring.attention import Finding, pause_finding, paused_queue, t
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.lead.new_tasks import is_started
 from tessera.team.lead.reports import Reports
-from tessera.team.lead.sent_list import SentList
 from tessera.team.setup.set_up_record import missing_tools
 from tessera.team.started.records import relay
 
@@ -131,9 +130,8 @@ class Stalls:
         task_ids: The tasks that were stalled at the last `refresh`.
     """
 
-    def __init__(self, session: JoinedSession, sent: SentList) -> None:
+    def __init__(self, session: JoinedSession) -> None:
         self._session = session
-        self._sent = sent
         self._causes: dict[str, str] = {}  # by task: its last obstacle, or else its queue and any trouble
         self._since_us: dict[str, int] = {}  # by task: when its cause was first seen
         self._reports = Counter[tuple[str, str]]()  # by task and cause
@@ -174,10 +172,10 @@ class Stalls:
         """Return why a task makes no progress and what to do, or "" if nothing is known to be wrong."""
         if is_started(task):
             obstacle = self._obstacle(task)
-            what = "Its review or merge cannot" if self._is_landing(task) else "No agent can"
+            what = "Its review or merge cannot" if task.route else "No agent can"
             verb = "start" if task.state == "ready" else "continue"
             return obstacle and f"{what} {verb}. Tell the user, and run no command for them: {obstacle}"
-        if self._is_landing(task):
+        if task.route:
             if not self._is_stalled(task):
                 return ""
             return f"{_NO_LANDER} It was {Reports(self._session).unlanded_result(task.task_id)}"
@@ -226,14 +224,14 @@ class Stalls:
 
     def _obstacle(self, task: SentTask) -> str:
         situation = None if task.state in ENDED_STATES else self._situation()
-        if stall := situation and situation.of(task, is_landing=self._is_landing(task)):
+        if stall := situation and situation.of(task):
             return f"{stall.reason} {relay(stall.question_id)}" if stall.question_id else stall.reason
         pause = self._pause(task.queue) if task.state == "ready" else None
         return f"{pause.summary}. To end that, run `{pause.command}`." if pause else ""
 
     def _trouble(self, task: SentTask) -> str:
         """Return what the user's `status` says about the agents of a task that is not for a started one."""
-        if task.state in ENDED_STATES or self._is_landing(task):
+        if task.state in ENDED_STATES or task.route:
             return ""
         agents = self._agents()
         if task.state != "leased":
@@ -263,8 +261,8 @@ class Stalls:
                 agent.name == task.worker and agent.state == "busy" for agent in self._agents().running
             )
         is_late = _is_late(task, self._now_us)
-        if self._is_landing(task):
-            has_lander = any(recipient_of(task.labels) in each.addresses for each in self._agents().workers)
+        if task.route:
+            has_lander = any(task.route in each.addresses for each in self._agents().workers)
             return is_late and not (task.question_id or has_lander)
         if task.state not in ("ready", "leased"):
             return False
@@ -277,9 +275,6 @@ class Stalls:
         if is_late and not takers:  # a worker runs, but its kinds and effects are unknown
             return not self._session.store().backlog(task.queue).leased
         return False
-
-    def _is_landing(self, task: SentTask) -> bool:
-        return self._sent.facts(task).is_landing
 
 
 def _route(task: SentTask) -> tuple[str, str | None, str | None]:

@@ -16,10 +16,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from tessera.changes.change import Phase
 from tessera.changes.lookups import all_changes
 from tessera.changes.problems import Kind, kind_of
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import PAGE_MAX
 from tessera.core.locations import checkout_update, repository_store, store_paths
@@ -31,7 +29,6 @@ from tessera.monitoring.attention import Finding
 from tessera.team.started.records import ANY, TEAM_COMMAND, Consent, Records, team_id
 
 if TYPE_CHECKING:
-    from tessera.changes.models import StoredChange
     from tessera.library import Tessera
     from tessera.models import SentTask, TaskView
 
@@ -80,9 +77,9 @@ class Situation:
         """The edits of `swarm.toml` that the running agents ignore, or ""."""
         return self._report.notice if self._report and self._is_running else ""
 
-    def of(self, task: SentTask | TaskView, *, is_landing: bool) -> Stall | None:
+    def of(self, task: SentTask | TaskView) -> Stall | None:
         """Return the one reason why an unfinished task is stalled, or None if none is known."""
-        if stall := self.disk or self._refusal or (is_landing and self.checkout):
+        if stall := self.disk or self._refusal or (bool(task.route) and self.checkout):
             return stall
         report = self._report
         if task.state not in ("ready", "leased"):
@@ -92,7 +89,7 @@ class Situation:
         if report.trouble:
             return Stall(report.trouble)
         consent = self._records.consent()
-        recipient = address_of(task.labels, consent) if consent else ""
+        recipient = task.route or (address_of(task.labels, consent) if consent else "")
         reason = task.state == "ready" and report.obstacles and report.obstacles.get(recipient, _NOT_SERVED)
         return Stall(redact(reason), question_id=report.questions.get(recipient, "")) if reason else None
 
@@ -106,11 +103,7 @@ class Situation:
     def findings(self, store: Tessera) -> list[Finding]:
         """Return each stall once, as `status` and the web UI list it. They list the questions themselves."""
         self.withdraw_advice(store)
-        of_tasks = (
-            self.of(found.task, is_landing=found.change.phase is Phase.LANDING)
-            for found in _unfinished_changes(self._records, store)
-        )
-        stalls = dict.fromkeys([self.checkout, *of_tasks])
+        stalls = dict.fromkeys([self.checkout, *map(self.of, unfinished(self._records, store))])
         findings = [
             Finding("stalled", stall.reason, stall.command)
             for stall in stalls
@@ -146,32 +139,28 @@ class Situation:
 
 
 def address_of(labels: object, consent: Consent) -> str:
-    """Return the address of the workers that take a task of the team's queue. By default, any agent does."""
+    """Return the address of the agents that take a task of the team's queue. By default, any of them does."""
     return recipient_of(labels) or consent.address(ANY)
 
 
 def is_teams(labels: object, team: str) -> bool:
     """Return True if the team with this id takes a task of the team's queue, which others may share."""
     recipient = recipient_of(labels)
-    return recipient in (None, DEFAULT_LANDER) or team_of(recipient or "") == team
+    return recipient is None or team_of(recipient) == team
 
 
 def unfinished(records: Records, store: Tessera) -> Iterator[TaskView]:
     """Yield the repository's unfinished tasks."""
-    return (found.task for found in _unfinished_changes(records, store))
-
-
-def _unfinished_changes(records: Records, store: Tessera) -> Iterator[StoredChange]:
     counts = store.counts().queues.get(TEAM_QUEUE)
     if counts is None or not (counts.ready or counts.leased or counts.waiting):
         return
     consent = records.consent()
-    changes = all_changes(store, TEAM_QUEUE, unfinished=True)
+    tasks = (found.task for found in all_changes(store, TEAM_QUEUE, unfinished=True))
     if consent:
-        yield from (found for found in changes if is_teams(found.task.labels, consent.team))
+        yield from (task for task in tasks if is_teams(task.labels, consent.team))
     else:  # the user's own queue may have the same name
         team = team_id(records.repository.main)
-        yield from (found for found in changes if team_of(recipient_of(found.task.labels) or "") == team)
+        yield from (task for task in tasks if team_of(recipient_of(task.labels) or "") == team)
 
 
 def _is_full(directory: str | Path) -> bool:

@@ -107,7 +107,7 @@ async def _addresses(agent: AgentSession, arguments: dict[str, Any]) -> set[str]
     """Return the recipients whose tasks a request claims or adds, or whose lease it uses."""
     addresses = {*_values(arguments, "recipient"), *(arguments.get("addresses") or ())}
     task = await _leased_by_other(agent, arguments)
-    return addresses | {recipient_of(task.labels) or ""} if task else addresses
+    return addresses | {task.route or recipient_of(task.labels) or ""} if task else addresses
 
 
 def _values(arguments: dict[str, Any], name: str) -> list[str]:
