@@ -11,6 +11,9 @@ from urllib.parse import urlencode
 
 import tessera
 from tessera.api.operations import OPERATIONS, Row
+from tessera.changes.assignments import Assignment, Merge, with_assignment
+from tessera.changes.events import Submitted
+from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.runtime import real_runtime
 from tests.monitoring.alerts.rules import poll_once
 from tests.server.running import Reply, RunningService
@@ -60,6 +63,23 @@ class OperationData:
         body = {"task_id": task, "fencing_token": 1, "ok": False, "error": "broken"}
         assert self.act("submit", body, **key).json["state"] == "dead"
         return task
+
+    def change(self) -> str:
+        """Create a ready task for a coding agent."""
+        self.service.queue(self.queue, coding_agents=True)
+        return self.ready()
+
+    def attempt(self) -> dict[str, Any]:
+        """Create a competing attempt that the worker's key is landing, and return its lease."""
+        task = f"attempt-{next(_numbers)}"
+        brief = with_assignment({}, Assignment(merge=Merge("", attempts=(task,))))
+        with tessera.open(str(self.service.store)) as owner:
+            owner.enqueue(queue=self.queue, kind="k", brief=brief, task_id=task, priority=1)
+            store = owner.as_key(self.worker_key)
+            store.claim(self.queue, "w")
+            store.advance_code_change(task, Submitted(None, lands=True), 1)
+            store.claim(self.queue, "w", addresses=[DEFAULT_LANDER])
+        return {"task_id": task, "fencing_token": 2}
 
     def removed(self) -> str:
         """Create a task that retention has deleted, followed by a newer task."""
@@ -164,6 +184,8 @@ class OperationData:
 # The fields of the example requests that refer to state other than a queue, a workspace or a new task.
 _STATE: dict[str, Callable[[OperationData], dict[str, Any]]] = {
     "remove_shared_limit": lambda data: {"resource": data.shared()},
+    "code_change": lambda data: {"task_id": data.change()},
+    "pick_attempt": lambda data: data.attempt(),
     "claim": lambda data: {"_": data.ready()},
     "claim_batch": lambda data: {"_": data.ready()},
     "resume": lambda data: {"task_id": data.parked()},

@@ -32,6 +32,7 @@ _LEASED = _SCOPED | {"stale_lease"}
 
 # Common reasons for leaving an operation out of the model.
 _FILES = "files do not interact with tasks; test_files.py models them"
+_CHANGES = "tests/queue/changes checks them on each engine"
 _KEYS = "keys only decide who may call an operation, and the model runs as the owner"
 _SHARED_LIMITS = "the random workloads of tests/queue/limits check them, including the turns that queues take"
 _ERASURE = "they change no task, and tests/erasure checks them on each engine"
@@ -71,6 +72,15 @@ RECORDS = {
         not_modelled="it changes no task; tests/queue/addresses checks it on each engine",
         in_cli_script=False,
     ),
+    "code_change": Record({"task_id": "t"}, _LOOKUP | {"invalid_state"}, in_cli_script=False),
+    "code_changes": Record({"queue": "q"}, _LOOKUP, in_cli_script=False),
+    "advance_code_change": Record(
+        {**LEASE, "event": {"type": "submitted", "work": None, "lands": True}},
+        _LEASED | {"invalid_state"},
+        not_modelled=_CHANGES,
+        in_cli_script=False,
+    ),
+    "pick_attempt": Record(LEASE, _LEASED | {"invalid_state"}, not_modelled=_CHANGES, in_cli_script=False),
     "claim_batch": Record({"queue": "q", "worker": "w", "limit": 2}, _SCOPED),
     "heartbeat": Record(LEASE, _LEASED),
     "heartbeat_batch": Record({"heartbeats": [LEASE]}, {"invalid_request"}),

@@ -172,7 +172,7 @@ def reject_delegate(caller: Caller, action: str) -> None:
     """Raise `Forbidden` if the caller has the `delegate` scope, which rules out `action`.
 
     Approvals, budgets, reviews and acceptances are all answers to questions. Claims are ruled out too,
-    because the holder of a landing's lease decides its outcome.
+    because the holder of a change's lease decides whether it lands.
     """
     if DELEGATE in caller.scopes:
         raise Forbidden(f"an API key with the `{DELEGATE}` scope cannot {action}: use another key")

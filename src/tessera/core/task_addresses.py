@@ -32,8 +32,7 @@ _WARNING: Final = re.compile(
 )
 PART_CANCELLED: Final = "It was part of {}, which was cancelled"  # the reason, given the origin's task id
 STARTED_WORKER: Final = re.compile(r"([^@]+)@(.*:/.*)")  # such as claude-1@laptop:/src/app
-ID_CHARS: Final = 4  # of the end of a task's id, which the tasks that rework its change share
-_DELEGATED: Final = re.compile(rf"(again\d+:)?{DELEGATED_PREFIX}")
+ID_CHARS: Final = 4  # of the end of a task's id
 _UNNAMED_BLOCK: Final = re.compile(r"^(claude|codex|opencode)-\d+$")
 
 
@@ -129,7 +128,7 @@ def agent_name(worker: str | None, task_id: str, queue: str | None = None) -> st
     Why: docs/decisions/team.md#a-started-agent-is-named-after-its-task
     """
     started = STARTED_WORKER.fullmatch(worker or "")
-    if not (started and (queue == TEAM_QUEUE or _DELEGATED.match(task_id))):
+    if not (started and (queue == TEAM_QUEUE or task_id.startswith(DELEGATED_PREFIX))):
         return worker or ""
     base_name = _UNNAMED_BLOCK.sub(r"\1", started[1])
     return f"{base_name}#{task_id[-ID_CHARS:]}"

@@ -48,7 +48,7 @@ from tessera.queue.limits import resources
 from tessera.queue.limits.rows import LimitStateRow
 from tessera.queue.limits.rules import MINUTE_US, recent_starts
 from tessera.queue.rows import TaskRow
-from tessera.queue.state import label_index, removed_tasks, tasks
+from tessera.queue.state import label_index, removed_tasks, routes, tasks
 from tessera.queue.state.lineages import Lineages
 from tessera.retention import task_deletion
 from tessera.retention.removal import crashed_originals
@@ -368,7 +368,8 @@ class _ResourceRows:
 
     def __init__(self, tx: Transaction, tasks: Collection[TaskRow]) -> None:
         # One task for each distinct group. A task's `uses` lists its resources.
-        self._groups = list({(row.lane, row.priority, row.uses): row for row in tasks if row.uses}.values())
+        rows = [*tasks, *(replace(row, uses=routes.own_uses(row)) for row in tasks if row.own_uses)]
+        self._groups = list({(row.lane, row.priority, row.uses): row for row in rows if row.uses}.values())
         names: defaultdict[int, set[str]] = defaultdict(set)
         for row in self._groups:
             names[row.queue].update(name for _, name in resources.marked(str(row.uses)))

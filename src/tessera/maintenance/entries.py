@@ -21,6 +21,7 @@ from typing import Annotated, Final, Literal, get_args
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from tessera.changes.change import Change
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BLOB_BYTES_MAX, INTEGER_MAX
 from tessera.core.models import (
@@ -61,7 +62,7 @@ from tessera.queue.steps.models import (
 )
 from tessera.queue.transcripts.models import EntryText, ExitCode, Label, StoredKind
 
-FORMAT: Final = 8
+FORMAT: Final = 9
 # Every store starts with these buckets. An export includes them only if their description was changed.
 BUILT_IN_BUCKETS: Final = {
     "nouns": "What there is: facts, documents, summaries",
@@ -145,6 +146,25 @@ class TaskEntry(Model, frozen=True, tag="task"):
     labels: Labels | UnsetType = UNSET
     unread_by: LabelValue | UnsetType = UNSET  # the task's sender, until it has read how the task ended
     layout: Layout | UnsetType = UNSET
+    route: LabelValue | UnsetType = UNSET  # the address to which it was handed on
+    code_change: Change | UnsetType = UNSET  # the state of a coding task that has had an event
+
+
+class RoundEntry(Model, frozen=True, tag="round"):
+    """One round of a coding task: the agent's output, and the last checkpoints of both phases."""
+
+    task_id: KnownId
+    number: Count
+    ran_in: KnownId  # this task, or one that it retries
+    worker: str | None = None
+    key_id: str | None = None
+    output: Document = NULL
+    agent: Document = NULL
+    landing: Document = NULL
+    why: str | None = None
+    cause: str | None = None
+    submitted_at: str | None = None
+    ended_at: str | None = None
 
 
 class ResultEntry(Model, frozen=True, tag="result"):
@@ -538,7 +558,7 @@ class ObjectEntry(Model, frozen=True, tag="object"):
 
 Extra = MessageEntry | BudgetEntry | StepInputEntry
 Recorded = TranscriptLine | StepEntry | StepChunkEntry | GroupsEntry | Extra
-TaskPart = ResultEntry | InputEntry | QuestionEntry | NoteEntry | JobEntry | EditEntry | Recorded
+TaskPart = ResultEntry | InputEntry | QuestionEntry | NoteEntry | JobEntry | EditEntry | RoundEntry | Recorded
 Setting = BudgetRuleEntry | NamedBudgetEntry | CostEntry | InstructionsEntry | PauseEntry | ScheduleEntry
 Sequenced = ItemEntry | FeedHeadEntry | ObjectEntry
 Entry = TaskEntry | TaskPart | RemovedEntry | RecordEntry | ErasedEntry | Setting | BucketEntry | Sequenced

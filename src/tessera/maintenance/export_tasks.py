@@ -15,7 +15,9 @@ import msgspec
 from msgspec import UNSET, Raw
 from msgspec.structs import replace
 
+from tessera.changes import records
 from tessera.core.canonical_json import json_text
+from tessera.core.grouping import group_by
 from tessera.core.limits import SECOND_US
 from tessera.core.models import NULL, raw
 from tessera.core.names import EFFECT_CLASSES, TOMBSTONES
@@ -32,6 +34,7 @@ from tessera.maintenance.entries import (
     RemovedEntry,
     RemovedReceipt,
     ResultEntry,
+    RoundEntry,
     TaskEntry,
     TaskProgress,
     TaskWaits,
@@ -41,7 +44,7 @@ from tessera.maintenance.rows import ExportedLeaf, ExportedLink, ExportedNote, E
 from tessera.queue.lifecycle import handover
 from tessera.queue.limits import resources
 from tessera.queue.rows import TaskRow
-from tessera.queue.state import briefs, removed_tasks, stored_results, tasks, titles
+from tessera.queue.state import briefs, removed_tasks, routes, stored_results, tasks, titles
 from tessera.queue.waits import suspensions
 from tessera.storage.port import Transaction
 from tessera.storage.tables.declarations import TABLES, Exported
@@ -79,6 +82,11 @@ class TaskPage:
             for table in TABLES
             if isinstance(part := table.export, Exported) and part.query
         }
+        self._changes = {
+            row.task_id: records.change_in(row) for row in tx.all("code_changes_of", serials=serials)
+        }
+        rounds = tx.all("code_rounds_of", serials=serials) if self._changes else []
+        self._rounds = group_by(rounds, lambda row: row.task_id)
         self._waits = suspensions.of_tasks(tx, (row.serial for row in rows))
         emptied = [
             row.task_id for row in rows if any(not part.output for part in self._rows_of(row, "results"))
@@ -135,8 +143,10 @@ class TaskPage:
             last_error=row.last_error,
             cancel_reason=row.cancel_reason,
             checkpoint=next((raw(part.checkpoint) for part in self._rows_of(row, "progress")), NULL),
-            uses=resources.named(row.uses, resources.TOGETHER),
-            alone=resources.named(row.uses, resources.ALONE),
+            uses=resources.named(routes.own_uses(row), resources.TOGETHER),
+            alone=resources.named(routes.own_uses(row), resources.ALONE),
+            route=routes.route_of(row) or UNSET,
+            code_change=self._changes.get(row.task_id, UNSET),
             labels=label_text.decode(row.labels) or UNSET,
             unread_by=next((part.sender for part in self._rows_of(row, "sent_tasks")), UNSET),
             unique_key=details.unique_key,
@@ -230,6 +240,21 @@ class TaskPage:
                 raw(part.brief),
                 part.title,
                 part.attempts,
+            )
+        for part in self._rounds.get(task_id, ()):
+            yield RoundEntry(
+                task_id,
+                part.number,
+                part.ran_in,
+                part.worker,
+                part.key_id,
+                raw(part.output),
+                raw(part.agent),
+                raw(part.landing),
+                part.why,
+                part.cause,
+                rfc3339_or_none(part.submitted_at),
+                rfc3339_or_none(part.ended_at),
             )
 
     def _result(self, task_id: str, result: ExportedResult) -> ResultEntry | None:

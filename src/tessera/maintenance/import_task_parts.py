@@ -25,6 +25,7 @@ from tessera.access import grants
 from tessera.core.canonical_json import canonical, json_text, receipt_hash
 from tessera.core.limits import (
     BRIEF_BYTES_MAX,
+    CHECKPOINT_BYTES_MAX,
     CHUNK_BYTES_MAX,
     INPUT_BYTES_MAX,
     OUTPUT_BYTES_MAX,
@@ -52,6 +53,7 @@ from tessera.maintenance.entries import (
     QuestionEntry,
     RemovedEntry,
     ResultEntry,
+    RoundEntry,
     StepChunkEntry,
     StepEntry,
     StepInputEntry,
@@ -109,6 +111,10 @@ class TaskParts:
         }
         self._edits = Counter(item.task_id for item in stored if item.type == "edit")
         self._changes = {(item.task_id, item.name) for item in stored if item.type == "edit"}
+        with_rounds = tasks.stored.keys() & {item.task_id for item in entries if isinstance(item, RoundEntry)}
+        serials = json_text(sorted(tasks.stored[task_id].serial for task_id in with_rounds))
+        rounds = tx.all("code_rounds_of", serials=serials) if with_rounds else []
+        self._rounds = {(row.task_id, row.number) for row in rounds}
         recorded = sorted({item.task_id for item in entries if isinstance(item, TranscriptLine)})
         ends = tx.all("stored_transcript_ends", task_ids=json_text(recorded)) if recorded else []
         self._transcript_ends = {end.task_id: (end.position, end.attempt) for end in ends}
@@ -151,6 +157,8 @@ class TaskParts:
                 return self._job(entry)
             case EditEntry():
                 return self._edit(entry)
+            case RoundEntry():
+                return self._round(entry)
             case TranscriptLine():
                 return self._transcript(entry, task)
             case StepEntry():
@@ -277,6 +285,23 @@ class TaskParts:
         )
         done = int(entry.ok)
         self._plan.count(UncountedChange(at, task.queue, entry.worker, done=done, failed=1 - done))
+        return True
+
+    def _round(self, entry: RoundEntry) -> bool:
+        if (entry.task_id, entry.number) in self._rounds:
+            return False
+        self._plan.add(
+            "save_code_round",
+            entry,
+            agent_token=None,
+            landing_token=None,
+            output=optional_document(entry.output, "output", OUTPUT_BYTES_MAX),
+            agent=optional_document(entry.agent, "agent", CHECKPOINT_BYTES_MAX),
+            landing=optional_document(entry.landing, "landing", CHECKPOINT_BYTES_MAX),
+            submitted_at=instant_or_none(entry.submitted_at, "submitted_at"),
+            ended_at=instant_or_none(entry.ended_at, "ended_at"),
+        )
+        self._rounds.add((entry.task_id, entry.number))
         return True
 
     def _input(self, entry: InputEntry, task: TaskRow | ImportedTask) -> bool:

@@ -18,6 +18,7 @@ from typing import Final
 from msgspec.structs import asdict
 
 from tessera.access import grants
+from tessera.changes import records
 from tessera.core.limits import CHECKPOINT_BYTES_MAX, SECOND_US
 from tessera.core.models import NULL, optional_document
 from tessera.core.names import EFFECT_RANK
@@ -43,7 +44,7 @@ from tessera.queue.lifecycle import failures
 from tessera.queue.limits import resources, task_groups
 from tessera.queue.parking import input_schema
 from tessera.queue.rows import KeyHolder, PortableColumns, QueueRow, TaskRow
-from tessera.queue.state import briefs, label_index, new_tasks, removed_tasks, tasks, titles
+from tessera.queue.state import briefs, label_index, new_tasks, removed_tasks, routes, tasks, titles
 from tessera.queue.waits import suspensions
 
 OTHER_TASK: Final = "another task has this id"
@@ -139,6 +140,8 @@ class Tasks:
             self.with_waits.add(task_id)
         if progress is not None:
             plan.add("import_progress", task_id=task_id, **progress)
+        if entry.code_change:
+            plan.add("save_code_change", records.change_row(task_id, entry.code_change))
         if schema is not None:
             plan.add("import_park_schema", task_id=task_id, park=entry.parks, input_schema=schema)
         if row.state == DEAD:
@@ -219,6 +222,7 @@ class Tasks:
         parent = self._parent(entry)
         effect = EFFECT_RANK[entry.effect_class]
         labels = label_text.encode(entry.labels or {})
+        uses = resources.uses_in_queue(self._tx, queue, resources.encode(entry.uses, entry.alone), labels)
         return ImportedTask(
             task_id=entry.task_id,
             queue=queue.queue,
@@ -241,8 +245,8 @@ class Tasks:
             parked_by=entry.parked_by if parked else None,
             last_error=entry.last_error,
             cancel_reason=entry.cancel_reason,
-            own_uses=None,
-            uses=resources.uses_in_queue(self._tx, queue, resources.encode(entry.uses, entry.alone), labels),
+            uses=routes.uses_for(entry.route) if entry.route else uses,
+            own_uses=(uses or routes.NO_USES) if entry.route else None,
             labels=labels,
             **dict(zip(tasks.FACT_NAMES, tasks.fact_values(entry), strict=True)),
         )

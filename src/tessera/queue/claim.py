@@ -240,7 +240,7 @@ def _decide(
     chosen = _choose(runtime, caller, request, queues, filters, group.candidates)
     _require_needed_work(tx, (task for task, _ in chosen))
     _require_attempts(chosen, request)
-    budgets.require_unspent(tx, (task for task, _ in chosen if task.own_uses is None))
+    budgets.require_unspent(tx, (task for task, _ in chosen))
     intact_briefs = group.candidates.intact_briefs
     assigned = [
         _assign(tx, caller, request, task, queue, intact_briefs.get(task.serial)) for task, queue in chosen

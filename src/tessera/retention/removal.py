@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from contextlib import suppress
+from types import SimpleNamespace
 from typing import Final
 
 from msgspec import DecodeError, Struct, json
@@ -191,12 +192,15 @@ def remove_outputs(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> in
     receipts = ReceiptWriter(tx)
     for result in results:
         add_receipt(receipts, removable[result.serial], result)
+    changes = tx.all("with_round_outputs", serials=serials_of(removable.values())) if removable else []
     runtime.crash_point("remove_outputs.read")
 
     if results:
         receipts.write(tx)
         tx.write("empty_results", results=json_text([result.result for result in results]))
         sweeps.log_removal(tx, sweep, len(results), **receipts.event_data)
+    if changes:
+        tx.save_any("empty_code_rounds", [SimpleNamespace(serials=json_text([row.value for row in changes]))])
     sweeps.save_progress(tx, sweep, cursor, len(results), is_finished=is_finished)
     runtime.crash_point("remove_outputs.written")
     return len(results)

@@ -186,6 +186,16 @@ on conflict (day, queue, worker, model, labels) do update set jobs = removed_lab
 -- Clear the outputs and errors of the given results (a JSON array of numbers). A real output is never empty.
 update results set output = '', error = null where result in integers(:results);
 
+-- name: with_round_outputs
+-- row: Scalar
+-- The given coding tasks (a JSON array of serials) that have an agent's output in one of their rounds.
+select distinct r.serial as value from json_each(:serials) j cross join code_rounds r on r.serial = j.value::bigint
+where r.output is not null;
+
+-- name: empty_code_rounds
+-- Clear the agents' outputs in the rounds of the given tasks (a JSON array of serials).
+update code_rounds set output = null where serial in integers(:serials);
+
 -- name: receipt_log
 -- row: ReceiptLog
 -- The receipt tree's size, peaks and signing key.

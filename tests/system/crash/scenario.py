@@ -12,6 +12,11 @@ from typing import Any
 if __name__ == "__main__":
     sys.path.insert(0, str(Path(__file__).parents[3]))
 
+from tessera.changes.assignments import Assignment, Merge, with_assignment
+from tessera.changes.change import Work
+from tessera.changes.events import Merged, Submitted
+from tessera.changes.stored import Landed
+from tessera.changes.transitions import DEFAULT_LANDER
 from tests.monitoring.alerts.rules import poll_once
 from tests.support import raw_sql
 from tests.system.crash.data_steps import DataSteps
@@ -42,6 +47,7 @@ class Scenario(DataSteps):
         self.waiting()
         self.chatting()
         self.reclaiming()
+        self.landing()
         self.documents()
         self.files()
 
@@ -58,6 +64,24 @@ class Scenario(DataSteps):
         self.advance_clock("outage", 3)
         lease = self.step("reclaim", lambda: store.reclaim("o1", token))
         self.finish_held("o1", lease["fencing_token"])
+
+    def landing(self) -> None:
+        """Land the first of two competing attempts, which drops the second and takes over its dependent."""
+        store = self.store
+        brief = with_assignment({}, Assignment(merge=Merge("", attempts=("x1", "x2"))))
+        self.step("coding queue", lambda: store.define_queue("code", coding_agents=True))
+        self.step("enqueue x1", lambda: store.enqueue("code", "k", brief, task_id="x1", alone=["src"]))
+        self.step("enqueue x2", lambda: store.enqueue("code", "k", brief, task_id="x2"))
+        self.step("enqueue x3", lambda: store.enqueue("code", "k", {}, task_id="x3", needs=["x2"]))
+        token = self.claim("x1", "code")
+        submitted = Submitted(Work("b", "abcd"), lands=True)
+        self.step("hand on x1", lambda: store.advance_code_change("x1", submitted, token, {"answer": "a"}))
+        claim = dict(addresses=[DEFAULT_LANDER], only_addressed=["code"], idempotency_key="land-x1")
+        held = self.step("claim x1 to land", lambda: store.claim("code", "m", **claim))["fencing_token"]
+        self.step("pick x1", lambda: store.pick_attempt("x1", held))
+        merged = Merged(Landed("beef", "main", "b"))
+        self.step("land x1", lambda: store.advance_code_change("x1", merged, held).state)
+        self.finish("x3", "code")
 
     def limiting(self) -> None:
         """Run two tasks on a resource with a concurrency limit of one, pausing and unpausing it between

@@ -317,3 +317,13 @@ def pages_of_tasks(fixture: QueueFixture, size: int) -> None:
     ):
         assert [task.task_id for task in page.tasks] == ids[:size]
         assert page.next is not None
+
+
+@case("code_changes", maximum=limits.PAGE_MAX, error="task_ids")
+def list_named_changes(fixture: QueueFixture, size: int) -> None:
+    """Every named task is listed once."""
+    ids = fixture.names(size)
+    fixture.store.define_queue(fixture.queue, coding_agents=True)
+    fixture.enqueue(map(fixture.spec, ids))
+    page = fixture.store.code_changes(task_ids=ids, limit=limits.PAGE_MAX)
+    assert [found.task.task_id for found in page] == ids

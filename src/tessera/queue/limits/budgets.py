@@ -316,7 +316,8 @@ def _is_exempt(tx: Transaction, task: TaskRow) -> bool:
     A durable task checks its budget before its next step, and a task of the merge queue before its review.
     """
     return (
-        tasks.queue_of(tx, task).name.endswith(".landing")
+        task.own_uses is not None  # it is routed
+        or tasks.queue_of(tx, task).name.endswith(".landing")
         or bool(tx.one("has_any_step", serial=task.serial).value)
         or is_cleanup(tx, task)
     )

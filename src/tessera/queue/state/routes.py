@@ -9,7 +9,7 @@ Why: docs/decisions/leases-and-claims.md#a-task-can-be-routed
 
 from __future__ import annotations
 
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
@@ -18,6 +18,7 @@ from tessera.queue.limits import resources
 from tessera.queue.rows import TaskRow
 from tessera.queue.state.transitions import NewTask
 
+NO_USES: Final = "[]"
 AnyTask = TypeVar("AnyTask", TaskRow, NewTask)
 
 
@@ -30,10 +31,14 @@ def own_uses(task: TaskRow | NewTask) -> str | None:
     """Return the `uses` column that a task has when it is not routed."""
     if task.own_uses is None:
         return task.uses
-    return None if task.own_uses == "[]" else task.own_uses
+    return None if task.own_uses == NO_USES else task.own_uses
 
 
 def routed(task: AnyTask, address: str) -> AnyTask:
     """Return a task as routed to `address`."""
-    uses = json_text([resources.RECIPIENT_ENTRY_PREFIX + address])
-    return replace(task, uses=uses, own_uses=own_uses(task) or "[]")
+    return replace(task, uses=uses_for(address), own_uses=own_uses(task) or NO_USES)
+
+
+def uses_for(address: str) -> str:
+    """Return the `uses` column of a task that is routed to `address`."""
+    return json_text([resources.RECIPIENT_ENTRY_PREFIX + address])

@@ -185,7 +185,7 @@ _ATTEMPTS: Final = (
     Table(
         "code_changes",
         Erasure.ERASED,
-        Exported("tasks", "code_changes_of"),
+        Exported("tasks"),
         with_task=("serial",),
         imported_by=("save_code_change",),
         retry=Inherited("inherit_code_changes"),
@@ -193,8 +193,9 @@ _ATTEMPTS: Final = (
     Table(
         "code_rounds",
         Erasure.ERASED,
-        Exported("tasks", "code_rounds_of"),
+        Exported("tasks"),
         with_task=("serial",),
+        periods=("outputs",),
         imported_by=("save_code_round",),
         retry=Inherited("inherit_code_rounds"),
     ),
