@@ -7,16 +7,16 @@ import random
 import shlex
 from pathlib import Path
 
-import msgspec
 import pytest
 
 import tessera
-from tessera.changes.calls import CALL, Call, Change
+from tessera.changes.assignments import Assignment, Merge, with_assignment
 from tessera.changes.reviews.verdicts import Review, review_in
+from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.landing.review import stage
 from tests.support.team.cli_runner import InProcess, advice_in
-from tests.support.team.landings import LANDINGS, files, finish, land, outcome, predicates
+from tests.support.team.landings import files, finish, finish_on_top, land, outcome, predicates
 from tests.support.team.project import AGENT, Project
 from tests.support.team.reports import report_lines
 from tests.support.team.scripted_reviewer import APPROVE, Reviewer, changes
@@ -25,8 +25,10 @@ from tests.support.team.shell_workers import QUEUE, Workers
 pytestmark = pytest.mark.costly
 
 
-def review_of(project: Project, task_id: str) -> Review:
-    review = review_in(project.store.handover(f"land:{task_id}").checkpoint)
+def review_of(project: Project, task_id: str, number: int = -1) -> Review:
+    """Return the review of a change's round, by default its newest."""
+    found = project.store.code_change(task_id)
+    review = review_in(found.rounds[number].landing or found.checkpoint)
     assert review is not None
     return review
 
@@ -75,12 +77,12 @@ def test_the_agent_requests_changes_and_the_branch_cannot_steer_it(
     assert "a.py:2:\n> +x = 1\n> +y = 42\nName this number." in workers.prompts("one")[1]
     assert "Name this number." in fourth
     assert "Your answer was" not in fourth
-    assert review_of(project, "again1:one").includes == ()
+    assert review_of(project, "one").includes == ()
     assert messages.count("sh is reviewing: Do one") == 2
     assert "approved by sh, reviewer agent: Do one" in messages
-    transcript = "".join(entry.text for entry in project.store.transcript("land:one").entries)
+    transcript = "".join(entry.text for entry in project.store.transcript("one").entries)
     assert all(part in transcript for part in ("Review of ", "Be strict.", "On second thought"))
-    assert review_of(project, "again1:one").approvers == ("sh, reviewer agent",)
+    assert review_of(project, "one").approvers == ("sh, reviewer agent",)
     assert "a.py" in project.files()
     assert "planted.txt" not in project.files()
     assert (project.branches(), project.worktrees()) == (["main"], [])
@@ -98,18 +100,17 @@ def test_a_verdict_is_paid_for_once_and_counts_in_the_budget(project: Project, w
 
     assert "cannot land yet: Do one" in messages
     assert "May the agents of the queue fixes use more than 0.20 USD in total?" in messages
-    assert store.jobs("land:two").jobs == []
+    assert store.jobs("two").jobs == []
     obstacle.unlink()
-    store.define_queue(LANDINGS, max_attempts=1)
-    store.edit_tasks(["land:one"], delay_seconds=0)
-    store.submit(
-        "land:one", store.claim(LANDINGS, "lander").fencing_token, None, "1", ok=False, error="killed"
-    )
-    again = store.requeue("land:one")
+    store.define_queue(QUEUE, max_attempts=1)
+    store.edit_tasks(["one"], delay_seconds=0, priority=2)
+    lease = store.claim(QUEUE, "lander", addresses=[DEFAULT_LANDER])
+    store.submit("one", lease.fencing_token, None, "1", ok=False, error="killed")
+    again = store.requeue("one")
 
     assert "landed: Do one (1 file, $0.25)" in workers.land()
     (job,) = store.jobs().jobs
-    assert (job.task_id, job.model, job.status, job.cost_usd) == ("land:one", "large", "completed", 0.25)
+    assert (job.task_id, job.model, job.status, job.cost_usd) == ("one", "large", "completed", 0.25)
     assert store.task(again).state == "done"
     assert files(project) == {"one.txt"}
 
@@ -160,7 +161,7 @@ def test_an_agent_that_cannot_decide_makes_the_landing_wait_or_ask(
     finish(project, {"two": {"two.txt": "text"}})
     workers.land()
     assert review_of(project, "two").escalation == "The reviewer did not finish within 0.1 seconds."
-    assert [store.task(f"land:{name}").failures for name in ("one", "two")] == [0, 0]
+    assert [store.task(name).failures for name in ("one", "two")] == [0, 0]
     assert (files(project), project.running()) == (set(), [])
 
 
@@ -202,7 +203,7 @@ def test_a_person_decides_on_each_commit_after_the_agent(
     ):
         assert problem in cli.run(*shlex.split(request_changes)[1:], comment, code=1)
     assert "needs a comment" in cli.run(*shlex.split(request_changes)[1:-1], code=1)
-    stale = review_of(project, "again1:one").commit
+    stale = review_of(project, "one").commit
     cli.paste(f"{request_changes} 'a.py:-1:Why: is this gone?' -m 'Start over.'")
 
     assert "needs review" in workers.drain()  # whoever has requested changes sees the result
@@ -213,15 +214,15 @@ def test_a_person_decides_on_each_commit_after_the_agent(
     assert "is not the commit under review" in cli.run(*shlex.split(approve)[1:], code=1)
     assert "--commit" in cli.run("answer", "one", "approve", code=1)
     with pytest.raises(InvalidRequest, match="commit"):
-        project.store.resume("land:again2:one", {"commit": stale, "decision": "approve"})
-    shown = cli.run("answer", "again2:one")
+        project.store.resume("one", {"commit": stale, "decision": "approve"})
+    shown = cli.run("answer", "one")
     assert "The reviewer sh approved" in shown
     cli.paste(advice_in(shown)[0])
 
     assert "landed: Do one" in workers.land()
-    agent, person = review_of(project, "again2:one").approvers
+    agent, person = review_of(project, "one").approvers
     (facts,) = predicates(project)
-    commit = review_of(project, "again2:one").commit
+    commit = review_of(project, "one").commit
     assert facts["approvals"] == [
         {"by": name, "via": "tessera", "commit": commit} for name in (agent, person)
     ]
@@ -229,7 +230,6 @@ def test_a_person_decides_on_each_commit_after_the_agent(
     assert (project.git("show", "main:a.py"), len(reviewer.prompts)) == ("x = 3", 3)
 
 
-@pytest.mark.usefixtures("old_retention")
 def test_a_later_review_shows_the_changes_since_the_last_verdict(
     project: Project, workers: Workers, cli: InProcess
 ) -> None:
@@ -260,28 +260,51 @@ def test_a_later_review_shows_the_changes_since_the_last_verdict(
 
     shown, whole = (cli.run("review", "show", "one", *flag) for flag in ((), ("--whole",)))
     assert changed() == {"a.py": (1, 1), "stray.txt": (0, 1)}
-    assert f"reviewed commit {review_of(project, 'one').short_commit}." in shown
+    assert f"reviewed commit {review_of(project, 'one', 0).short_commit}." in shown
     assert all(part in shown for part in ("| Mind the gap.", "| > +first\n  | Rename it.", "one --whole"))
     assert ("kept.txt" in shown, "kept.txt" in whole, "+target" in shown + whole) == (False, True, False)
 
-    store.cancel("land:again1:one", "later")
-    store.requeue_tasks(["land:again1:one"])
+    store.cancel("one", "later")
+    store.requeue_tasks(["one"])
     workers.land()
     send_back("-m", "Add a third file.")
     project.commit("other.txt", "target")
     workers.drain()
 
     assert changed() == {"third.txt": (1, 0)}
-    assert len(review_of(project, "again2:one").earlier_comments) == 2
+    assert len(review_of(project, "one").earlier_comments) == 2
 
     send_back("-m", "Once more.")
     workers.land()
-    store.set_retention("tasks", "*", 0)
-    store.remove_expired()
     workers.drain()
 
-    shown = cli.run("review", "show", "again3:one")
-    assert all(part in shown for part in ("no earlier review is available", "kept.txt", "| Once more."))
+    assert changed() == {"third.txt": (1, 1)}
+    assert "| Once more." in cli.run("review", "show", "one")
+
+
+def test_a_verdict_applies_only_to_its_own_round(project, workers, cli):
+    workers.sections["review"] = {"person": True}
+    workers.task("one", "echo 1 > a.py", "echo It is right as it is.")
+    workers.drain()
+    first = review_of(project, "one")
+    cli.run("review", "request-changes", "one", "-m", "Is this right?")
+
+    assert workers.drain().count("needs review") == 1
+
+    assert review_of(project, "one").digest == first.digest
+    assert (project.store.code_change("one").change.round, files(project)) == (1, set())
+
+
+def test_the_authors_costs_do_not_use_up_the_reviewers_budget(project, workers):
+    project.env["SCRIPTED_STEPS"] = "verdict approve"
+    workers.sections = {"review": {"program": AGENT, "task_usd": 1}}
+    workers.task("one", "echo 1 > a.py")
+    lease = project.store.claim(QUEUE, "agent")
+    project.store.register_job("one", lease.fencing_token, "job", "large")
+    project.store.update_job("job", "completed", cost_usd=5)
+    project.store.release("one", lease.fencing_token)
+
+    assert "landed: Do one" in workers.drain()
 
 
 def test_the_diff_is_what_would_land(project: Project, workers: Workers, cli: InProcess) -> None:
@@ -297,10 +320,7 @@ def test_the_diff_is_what_would_land(project: Project, workers: Workers, cli: In
         "mv 'old name' 'new\nname'; chmod +x tool; printf 'a\\0b' > image; ln -sf tool link; rm README\n"
         f"printf 'diff --git a/x b/x\\n++ y' > tricky; cp {noise} noise"
     )
-    workers.task("last", script, depends_on=["landed", "unlanded"])
     workers.work()
-    project.store.edit_tasks(["land:last"], priority=1)
-    held = project.store.claim(LANDINGS, "worker")
     workers.land(strategy="squash")
     cli.run("review", "approve", "landed")
     cli.run("answer", "unlanded", "reject", "-m", "Not needed.")
@@ -310,10 +330,8 @@ def test_the_diff_is_what_would_land(project: Project, workers: Workers, cli: In
     assert outcome(project, "unlanded")["why"].endswith("rejected it.\n\nNot needed.")
 
     workers.sections["review"] = {"person": True}
-    project.store.release("land:last", held.fencing_token)
-    assert "whose landing was cancelled: tessera/unlanded/1" in workers.land(strategy="squash")
-    cli.run("answer", "last", "allow")
-    workers.land(strategy="squash")
+    workers.task("last", script, depends_on=["landed"])
+    workers.drain(strategy="squash")
     review = review_of(project, "last")
     shown = cli.run("review", "show", "last")
     assert {file.path: (file.added, file.removed, file.remarks) for file in review.diff.files} == {
@@ -324,32 +342,29 @@ def test_the_diff_is_what_would_land(project: Project, workers: Workers, cli: In
         "noise": (1_500, 0, ["new file", "content not shown"]),
         "tool": (0, 0, ["mode changed from 100644 (file) to 100755 (executable)"]),
         "tricky": (2, 0, ["new file"]),
-        "unlanded.txt": (1, 0, ["new file"]),
     }
-    assert [subject.partition(" ")[2] for subject in review.includes] == ["Do unlanded"]
     assert f" 1500 +{noise.read_text()[-80:]}" in shown
     assert "=== new\\nname" in shown
     assert json.loads(cli.run("review", "show", "last", "--json"))["is_truncated"]
 
     cli.run("review", "approve", "last")
-    project.git("reset", "--quiet", "--hard", "main~")
     workers.land(strategy="squash")
-    assert "unlanded.txt" in project.files()
+    assert {"tricky", "unlanded.txt"} & set(project.files()) == {"tricky"}
 
 
-def test_work_that_lands_with_another_branch_needs_no_second_review(
-    project: Project, workers: Workers, cli: InProcess
-) -> None:
+def test_the_diff_includes_the_unlanded_work_that_a_branch_builds_on(project, workers, cli):
     workers.sections["review"] = {"person": True}
-    workers.task("first", "echo 1 > first.txt")
-    workers.task("second", "echo 2 > second.txt", depends_on=["first"])
-    workers.drain(strategy="squash")
-    cli.run("review", "approve", "second")
+    finish(project, {"first": {"first.txt": "1"}})
+    project.store.cancel("first", "Not needed.")
+    finish_on_top(project, "second", "first", {"second.txt": "2"})
 
+    assert "whose landing was cancelled: tessera/first/1" in workers.land(strategy="squash")
+    cli.run("answer", "second", "allow")
     workers.land(strategy="squash")
 
-    assert outcome(project, "first")["landed"] == outcome(project, "second")["landed"]
-    assert "Nothing is waiting" in cli.run("review", "list")
+    review = review_of(project, "second")
+    assert [file.path for file in review.diff.files] == ["first.txt", "second.txt"]
+    assert [subject.partition(" ")[2] for subject in review.includes] == ["Do first"]
 
 
 def test_the_author_cannot_approve(
@@ -357,21 +372,20 @@ def test_the_author_cannot_approve(
 ) -> None:
     owner = project.store
     url = project.env["TESSERA_STORE"]
-    owner.define_queue(LANDINGS)
     author, maintainer = (owner.issue_key(name=name, scopes=["admin"]).key for name in ("bot", "maintainer"))
     with tessera.open(url, key=author) as store, monkeypatch.context() as patch:
         patch.setattr(project, "store", store)
         finish(project, {"one": {"one.txt": "text"}})
     workers.sections["review"] = {"person": True}
     workers.land()
-    (question,) = owner.questions("land:one").questions
+    (question,) = owner.questions("one").questions
     answer = {"commit": review_of(project, "one").commit, "decision": "approve"}
 
     with tessera.open(url, key=author) as store:
         with pytest.raises(Forbidden, match="this API key submitted"):
             store.answer(question.question_id, answer, worker="maintainer")
         with pytest.raises(Forbidden, match="this API key submitted"):
-            store.resume("land:one", answer)
+            store.resume("one", answer)
     with pytest.raises(Forbidden, match="this worker wrote"):
         owner.answer(question.question_id, answer, worker="agent")
     project.env["TESSERA_WORKTREE"] = str(project.worktree_path("one+1"))
@@ -379,13 +393,13 @@ def test_the_author_cannot_approve(
         ("review", "approve", "one"),
         ("answer", "one", "approve"),
         ("questions", "answer", question.question_id, json.dumps(answer)),
-        ("resume", "land:one", json.dumps(answer)),
+        ("resume", "one", json.dumps(answer)),
     ):
         assert "only the user can answer" in cli.run(*command, code=1)
     with monkeypatch.context() as patch:  # an MCP server may get the worktree but no variables
         patch.chdir(Path(project.env.pop("TESSERA_WORKTREE")).parent)
         with tessera.open(url, key=maintainer) as store, pytest.raises(Forbidden, match="an agent cannot"):
-            store.resume("land:one", answer)
+            store.resume("one", answer)
 
     with tessera.open(url, key=maintainer) as store:
         store.answer(question.question_id, answer)
@@ -439,8 +453,7 @@ def test_a_person_is_asked_only_about_work_that_passes(project, workers, cli, tm
 
     assert workers.drain(**check).count("needs review") == 1
 
-    assert project.store.questions("land:one").questions == []
-    (asked,) = project.store.questions(open=True).questions
+    (asked,) = project.store.questions("one").questions
     for text in (asked.question, cli.run("review", "show", "one")):
         for fact in (
             "Author: worker",
@@ -458,12 +471,12 @@ def test_a_person_is_asked_only_about_work_that_passes(project, workers, cli, tm
 
 def test_a_branch_that_awaits_a_person_is_checked_without_the_rest_of_its_batch(project, workers):
     branches = {name: {name: "text"} for name in ("library", "caller", "plain")}
-    asking = {CALL: msgspec.to_builtins(Call(change=Change("main", needs_approval=True)))}
+    asking = with_assignment({}, Assignment(merge=Merge("", needs_approval=True)))
     finish(project, branches, briefs={"library": asking, "caller": asking, "plain": {}})
     (project.path / "library").write_text("The user's.")
 
     messages = land(project, check="test -e library || test ! -e caller")
 
-    assert [asked.task_id for asked in project.store.questions(open=True).questions] == ["land:library"]
+    assert [asked.task_id for asked in project.store.questions(open=True).questions] == ["library"]
     assert "sent back to an agent: Do caller" in messages
     assert "plain" in project.files()

@@ -32,16 +32,16 @@ def test_a_diff_of_many_files_fits_and_counts_what_it_leaves_out() -> None:
     assert f"and {10_000 - len(diff.files):,} of those are not even listed" in diff.truncation
 
 
-def test_the_context_of_a_later_review_shares_the_room_of_the_diff(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_context_of_a_later_review_shares_the_room_of_the_diff() -> None:
     names = [hashlib.sha256(b"%d" % number).hexdigest() for number in range(2_000)]
     diff = diffs.Diff(tuple(map(diffs.File, names)), len(names), 0, 0)
-    returned = {"branch": "", "commit": "abcd", "why": "\0" * 9_000, "causes": ["person"]}
-    rounds = [
-        SimpleNamespace(brief={"do": "\0" * 9_000, "not_landed": returned | {"times": times}})
-        for times in range(50)
-    ]
-    monkeypatch.setattr(preview.team_tasks, "lineage_of", lambda *_: rounds)
-    candidate = SimpleNamespace(task=rounds[-1], context=SimpleNamespace(store=None))
+    long = "\0" * 9_000
+    candidate = SimpleNamespace(
+        task=SimpleNamespace(brief={"do": long}),
+        change=SimpleNamespace(returned=SimpleNamespace(why=long)),
+        rounds=[SimpleNamespace(why=long)] * 51,
+        causes=("person",) * 50,
+    )
 
     review = preview._with_context(Review(*[""] * 7, (), revision=Revision("", "")), candidate, diff, diff)
 

@@ -19,6 +19,7 @@ from typing import Final, NamedTuple, Protocol
 import msgspec
 from msgspec.structs import replace
 
+from tessera.changes import picks
 from tessera.changes.change import Cause
 from tessera.changes.git_history.whole_diffs import review_ref
 from tessera.changes.names import author_name
@@ -140,7 +141,7 @@ def _preview_of(
         is_repeat=any(cause != Cause.REVIEWER for cause in candidate.causes),
         revision=baseline.revision if baseline else None,
         author=_author(candidate),
-        attempt=_attempt(candidate),
+        attempt=picks.position_of(candidate.change),
         merged_bases=tuple(bases),
     )
     review = _with_context(review, candidate, diff, since_last_review)
@@ -200,14 +201,6 @@ def _author(candidate: Candidate) -> str:
         name = author_name(last.worker, candidate.change_id, candidate.task.queue)
         names = [parts[-1]._replace(agent=name).name]
     return fitted(", ".join(filter(None, names)), AUTHOR_BYTES_MAX)
-
-
-def _attempt(candidate: Candidate) -> str:
-    """Return a text such as "2 of 3" for one of several competing attempts."""
-    attempts = candidate.change.assignment.merge.attempts
-    if candidate.change_id not in attempts:
-        return ""
-    return f"{attempts.index(candidate.change_id) + 1} of {len(attempts)}"
 
 
 def _earlier_rounds(candidate: Candidate) -> set[str | None]:
