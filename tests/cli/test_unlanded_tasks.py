@@ -35,7 +35,7 @@ def test_cancel_stops_the_landing_and_retry_resumes_it(any_cli: Cli, store: Tess
     for _ in range(2):  # the change keeps its id
         any_cli("cancel", task_id, "unwanted")
         assert store.code_change(task_id).task.state == "cancelled"
-        assert f"tessera retry {task_id}" in any_cli("up", "plan.md", "--dry-run").stdout
+        assert "1 cancelled earlier" in any_cli("up", "plan.md", "--dry-run").stdout
 
         any_cli("retry", task_id)
         found = store.code_change(task_id)

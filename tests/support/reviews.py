@@ -9,7 +9,15 @@ import msgspec
 from tessera.changes.change import Work
 from tessera.changes.events import Submitted
 from tessera.changes.reviews import diffs, questions
-from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, AwaitsPerson, Comment, Review, Revision, Verdict
+from tessera.changes.reviews.verdicts import (
+    CHECKPOINT_KEY,
+    AwaitsPerson,
+    Comment,
+    Person,
+    Review,
+    Revision,
+    Verdict,
+)
 from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.library import Tessera
 
@@ -89,6 +97,7 @@ def park_for_review(
             "approve", "The fix is correct.", (Comment("src/parser.py", 11, "A test would help."),)
         ),
         phase=AwaitsPerson(),
+        person=Person.ASKED,
     )
     review = msgspec.structs.replace(review, **fields)
     store.heartbeat(task_id, lease.fencing_token, checkpoint={CHECKPOINT_KEY: msgspec.to_builtins(review)})

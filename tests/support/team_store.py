@@ -12,7 +12,15 @@ from tessera.changes import acceptance
 from tessera.changes.change import Ending, Work
 from tessera.changes.events import Accepted, AnyEvent, Merged, SentBack, Stopped, Submitted
 from tessera.changes.reviews import diffs, questions
-from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, Approved, AwaitsPerson, Comment, Review, Verdict
+from tessera.changes.reviews.verdicts import (
+    CHECKPOINT_KEY,
+    Approved,
+    AwaitsPerson,
+    Comment,
+    Person,
+    Review,
+    Verdict,
+)
 from tessera.changes.stored import Advance, Awaited, Landed, Record
 from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.changes.work import work_in
@@ -181,7 +189,7 @@ class SampleTeam:
 
     def ask_for_review(self, task_id: str) -> None:
         """Submit an agent's work, and park the task for a person's review."""
-        review = self.review(task_id, verdict=_APPROVAL, phase=AwaitsPerson())
+        review = self.review(task_id, verdict=_APPROVAL, phase=AwaitsPerson(), person=Person.ASKED)
         self.ask(
             self.finish(task_id, None, DIFF, **{CHECKPOINT_KEY: review}),
             questions.text_for(review),

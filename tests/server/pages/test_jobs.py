@@ -225,7 +225,7 @@ def test_a_landed_change_stays_landed_if_its_follow_up_is_cancelled(site: Site) 
 
     assert ("Finished", "Add a dark theme") in site.jobs()
     card = site.text(f"/admin/team/tasks/{site.ids['finished']}")
-    for words in ("Add a dark theme Landed", f"Follow-up {site.ids['follow-up']}", "src/parser.py"):
+    for words in ("Add a dark theme Landed", site.ids["follow-up"], "src/parser.py"):
         assert words in card
 
 

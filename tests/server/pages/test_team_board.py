@@ -241,7 +241,7 @@ def test_a_card_stays_one_card_when_it_is_retried_and_cancelled(
     assert list(columns(ui, queue)) == ["needs-you", "cancelled"]
     assert "javascript:" not in ui.http.get(f"{ADD}/{failed}").text + ui.http.get("/admin/team").text
     assert act(failed, "cancel") == {"cancelled": 2}
-    assert act(failed, "retry") == {"checking": 1, "cancelled": 1}
+    assert act(failed, "retry") == {"needs-you": 1, "cancelled": 1}  # its pull request is still open
 
 
 def test_an_agent_gets_a_message_and_a_landed_task_is_redone(

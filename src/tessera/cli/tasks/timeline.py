@@ -312,7 +312,7 @@ class TimelineReader:
         self._round_entries.update(moves)
         entries = []
         for entry in timeline.entries:
-            if entry.type == "released" and entry.at in moved_at:
+            if entry.type in ("released", "resumed", "edited") and entry.at in moved_at:  # the move itself
                 continue
             _, phase = lookups.phase_at(found.change, found.rounds, entry.at)
             if phase is Phase.LANDING and entry.type in _OF_LEASES:
