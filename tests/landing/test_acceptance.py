@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tessera import Tessera
+from tessera.changes import steering
 from tessera.cli.workers.plan_files import PlanFile
 from tessera.core.runtime import real_runtime
 from tessera.landing.dependencies import task_status
@@ -38,20 +39,19 @@ def tally(project: Project) -> str:
 
 
 @pytest.mark.parametrize(
-    ("script", "command", "expected"),
+    ("command", "expected"),
     [
-        (NOTHING, "accept a", "1 landed, 1 finished without changes"),
-        (UNDONE, "accept a", "1 landed, 1 finished without changes"),
-        (NOTHING, "accept a --refuse", "1 blocked, 1 rejected"),
-        (NOTHING, "redo a 'It is not.'", "2 landed"),
+        ("accept a", "1 landed, 1 finished without changes"),
+        ("accept a --refuse", "1 blocked, 1 rejected"),
+        ("redo a 'It is not.'", "2 landed"),
     ],
-    ids=["accepted", "empty-diff", "refused", "sent-back"],
+    ids=["accepted", "refused", "sent-back"],
 )
 def test_a_dependent_waits_for_the_decision(
-    project: Project, workers: Workers, cli: InProcess, script: str, command: str, expected: str
+    project: Project, workers: Workers, cli: InProcess, command: str, expected: str
 ) -> None:
     store = project.store
-    workers.task("a", script, "touch a")
+    workers.task("a", UNDONE, "touch a")
     workers.task("b", "touch b", depends_on=["a"])
     assert "needs acceptance: Do a: tessera answer a accept" in workers.drain(gates=True)
     assert not workers.prompts("b")
@@ -70,6 +70,18 @@ def test_a_dependent_waits_for_the_decision(
     assert tally(project) == expected
     assert "Undo" not in project.git("log", "main")
     assert project.branches() == ["main"]
+
+
+def test_a_dependent_of_an_empty_result_waits_for_its_follow_up(project: Project, workers: Workers) -> None:
+    workers.task("a", NOTHING)
+    workers.task("b", "cp a b", depends_on=["a"])
+    workers.drain(gates=True)
+    assert project.store.task("b").park_reason.endswith("It is already there.")
+
+    workers.scripts(steering.redo(project.store, "a", "It is not.", "Ann"), "touch a")
+    workers.drain(gates=True)
+
+    assert (project.files(), len(workers.prompts("b"))) == (["README", "a", "b"], 1)
 
 
 def test_a_later_dependent_asks_first_also_after_a_requeue(
@@ -112,7 +124,8 @@ def test_subtasks_can_deliver_for_their_parent(project: Project, workers: Worker
     (child,) = store.task("a").children
     workers.scripts(child, NOTHING if asks else "touch part")
     workers.task("b", NOTHING, depends_on=["a"])
-    assert ("needs acceptance" in workers.drain(gates=True)) is asks
+    workers.drain(gates=True)
+    assert bool(store.task("b").park_reason) is asks
     assert bool(workers.prompts("b")) is not asks
 
 

@@ -91,7 +91,7 @@ def test_a_check_that_fails_without_the_branch_costs_no_agent_turn(project: Proj
     (question,) = project.store.questions(open=True).questions
     assert "fails on main, even without this branch" in question.question
     assert "cat: missing" in question.question
-    assert project.store.counts().queues["fixes"].ready == 0
+    assert project.store.code_change("a").change.round == 0
 
     project.store.answer(question.question_id, "Try again")
     project.store.edit_tasks(["a"], delay_seconds=0)

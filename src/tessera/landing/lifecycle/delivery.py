@@ -29,11 +29,14 @@ MESSAGE_CHARS_MAX: Final = 1_200
 
 
 def is_empty(output: Any) -> bool:
-    """Return True if an agent's output has no commit, or only commits that leave every file as it was."""
+    """Return True if an agent's output has no commit, or only commits that leave every file as it was.
+
+    An output without a commit or an `outcome` is from a release that accepted all such tasks.
+    """
     if isinstance(output, dict) and output.get(MERGES_BASE):
         return False
     match output:
-        case {"answer": _, "branch": None} | {"commit": _, "base": _, "files": []}:
+        case {"answer": _, "branch": None, "outcome": _} | {"commit": _, "base": _, "files": []}:
             return True
     return False
 
@@ -73,7 +76,7 @@ def decide(candidate: Candidate, what: str = "") -> Accepted | Refused | NeedsAp
     output = candidate.output
     saved = candidate.rounds[-1].agent
     exit_decides = isinstance(saved, dict) and bool(saved.get("exit_decides"))
-    has_diff = not is_empty(output)
+    has_diff = candidate.change.work is not None and not is_empty(output)
     if is_exempt(
         context.store, candidate.task, candidate.change, exit_decides=exit_decides, has_diff=has_diff
     ):
