@@ -14,9 +14,12 @@ from tessera.worker import Worker
 from tessera.worker.outcomes import HandOn
 
 
-class Reports(list):
+class Reports:
+    def __init__(self):
+        self.words = []
+
     def settled(self, report):
-        self.append((report.lease.task_id, report.word))
+        self.words.append((report.lease.task_id, report.word))
 
 
 @pytest.fixture
@@ -37,7 +40,7 @@ def run(store, handler, *, is_lander=False, **mode):
     worker = Worker("q", store, listener=reports, poll_seconds=0.05, **addressing)
     worker.handles()(handler)
     worker.run(**mode)
-    return reports
+    return reports.words
 
 
 def test_each_draining_worker_ends_without_the_other(store):

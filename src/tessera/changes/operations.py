@@ -258,15 +258,14 @@ class _Planner(Struct, frozen=True):
         new = new_tasks.copy_of(tx, source, task_id, brief, title)
         missing_checks = task_groups.missing_checks(tx, [new])
         first = replace(action.change, change_id=task_id)
-        has_dependents = bool(dependents.waiting_for(tx, task))  # this also locks them
+        extension = dependents.extension(tx, task, new)
 
         def write() -> None:
             tasks.save(tx, task_transitions.revised(task))  # a concurrent follow-up must start again
             task_groups.enable_checks(tx, missing_checks)
             tasks.add_all(tx, [new], "enqueued", self.caller.key_id, {})
             tx.save("save_code_change", records.change_row(task_id, first))
-            if has_dependents:
-                tx.follow_up(partial(dependents.extend, task.task_id, task_id, tx), exclusive=False)
+            extension.write(tx)
 
         followed = replace(self.found.change, followed_by=task_id)
         return _Planned(followed, write, Advanced(task_id, STATES[new.state]))

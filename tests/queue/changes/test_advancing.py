@@ -86,7 +86,7 @@ def test_a_redirect_withdraws_questions_and_delays_but_not_dependencies(team):
     store.park("a", team.landing("a").fencing_token, "Land it?", purpose="landing")
     team.enqueue(task_id="b", needs=["a"])
     team.enqueue(task_id="c", delay_seconds=600)
-    team.world.advance(1)
+    team.world.pass_seconds(1)
     states = [store.advance_code_change(task_id, Redirected("again")).state for task_id in "abc"]
     assert states == ["ready", "waiting", "ready"]
     (question,) = store.questions("a").questions

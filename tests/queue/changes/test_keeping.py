@@ -8,7 +8,7 @@ from tessera.changes.events import SentBack
 from tessera.changes.names import JOIN_KIND
 from tessera.core.paging import all_items
 from tessera.errors import NotFound
-from tessera.storage.sqlite.connection import SqliteTransaction
+from tessera.storage.sqlite.writer import SqliteTransaction
 from tests.queue.changes.conftest import LANDER, on_every_engine, on_sqlite
 from tests.support.refusals import dump
 
@@ -68,8 +68,8 @@ def test_an_export_has_the_state_the_rounds_and_the_route(team, tmp_path):
     team.submit(team.claim())
     lines = list(team.store.export())
     with tessera.open(str(tmp_path / "copy.db"), runtime=team.world.runtime()) as copy:
-        copy.import_(lines)
-        copy.import_(lines)
+        copy.import_lines(lines)
+        copy.import_lines(lines)
         assert copy.code_change("a") == team.store.code_change("a")
         assert copy.claim("q", "w") is None
         copy.advance_code_change("a", SentBack("again"), copy.claim("q", "m", **LANDER).fencing_token)
@@ -83,7 +83,7 @@ def test_retention_removes_outputs_and_keeps_where_the_work_landed(team):
     store = team.store
     team.land(team.landing("a"))
     team.land(team.landing("newest"))
-    team.world.advance(10)
+    team.world.pass_seconds(10)
     store.set_retention("outputs", "q", 0)
     store.remove_expired()
     assert [each.output for each in store.code_change("a").rounds] == [None]

@@ -19,7 +19,7 @@ def ask(team, lease):
 
 
 def approve(team, task_id):
-    team.world.advance(0.1)
+    team.world.pass_seconds(0.1)
     question = team.store.questions(task_id).questions[-1]
     team.store.answer(question.question_id, {"decision": "approve"})
 
@@ -81,7 +81,7 @@ def test_another_attempt_can_be_picked_if_the_first_cannot_land(contest, obstacl
 def test_a_pick_outlasts_a_crash(contest):
     approve(contest, "a")
     pick(contest, contest.claim_landing())
-    contest.world.advance(11)
+    contest.world.pass_seconds(11)
     contest.store.reap()
     with pytest.raises(InvalidState, match="too late"):
         approve(contest, "b")

@@ -20,6 +20,7 @@ from tessera.queue.parking import blocked_tasks
 from tessera.queue.rows import DependencyQuestion, TaskRow
 from tessera.queue.state import label_index, tasks, transitions
 from tessera.queue.state.lineages import Lineages
+from tessera.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
 
@@ -37,19 +38,17 @@ def pass_on(old_id: str, new_id: str, tx: Transaction, runtime: Runtime) -> int:
     relinking = Relinking(tx, rows[old_id], rows[new_id], waiting)
     runtime.crash_point("settle.read")
 
-    if waiting:
-        relinking.write(tx)
+    relinking.write(tx)
     runtime.crash_point("settle.written")
     return len(waiting)
 
 
-def extend(old_id: str, new_id: str, tx: Transaction) -> None:
-    """Let the tasks that depend on one task, and have not started, also wait for another."""
-    rows = tasks.tasks_by_id(tx, [old_id, new_id])
-    waiting = waiting_for(tx, rows[old_id])
-    questions = _questions_about(tx, rows[old_id], waiting)
-    if unstarted := [task for task in waiting if not task.attempts or task.serial in questions]:
-        Relinking(tx, rows[old_id], rows[new_id], unstarted, keeps_old=True).write(tx)
+def extension(tx: Transaction, old: TaskRow, new: NewTask) -> Relinking:
+    """Plan that the tasks which depend on `old`, and have not started, also wait for a new task."""
+    waiting = waiting_for(tx, old)
+    questions = _questions_about(tx, old, waiting)
+    unstarted = [task for task in waiting if not task.attempts or task.serial in questions]
+    return Relinking(tx, old, new, unstarted, keeps_old=True)
 
 
 def _questions_about(
@@ -75,7 +74,7 @@ class Relinking:
         self,
         tx: Transaction,
         old: TaskRow,
-        new: TaskRow,
+        new: TaskRow | NewTask,
         dependents: Sequence[TaskRow],
         *,
         keeps_old: bool = False,
@@ -84,12 +83,16 @@ class Relinking:
         self._new = new
         self._dependents = dependents
         self._keeps_old = keeps_old
-        links = tx.all("dependents_of", serials=json_text([new.serial]))
-        self._linked = {link.dependent for link in links} | {new.serial}
+        self._linked: set[int] = set()  # the tasks that must not get a link to `new`
+        if isinstance(new, TaskRow):
+            links = tx.all("dependents_of", serials=json_text([new.serial]))
+            self._linked = {new.serial, *(link.dependent for link in links)}
         self._questions = _questions_about(tx, old, dependents)
 
     def write(self, tx: Transaction) -> None:
         """Change the links, and resume the tasks that were parked because of `old`."""
+        if not self._dependents:
+            return
         for task in self._dependents:
             self._write_task(tx, task)
         if not self._keeps_old:
