@@ -50,7 +50,6 @@ def test_tools_act_only_on_the_lease_that_they_are_bound_to(project: Project, tm
     scratch = tmp_path / ("long" * 30)
     worked = []
     scratch.mkdir()
-    store.define_queue("fixes", coding_agents=True)
     project.task("other")
     other = store.claim("fixes", "ann")
     foreign = store.ask("other", other.fencing_token, "May the agent run this? cat secret").question_id

@@ -78,7 +78,6 @@ def test_an_answer_is_delivered_after_a_failed_wake(project: Project, tmp_path: 
         session.accepts_wakes = True
         return await watch(task)
 
-    project.store.define_queue("fixes", coding_agents=True)
     project.task("a")
     worker = Worker("fixes", project.store, name="w")
     worker.handles()(work)

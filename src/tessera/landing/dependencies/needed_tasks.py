@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
+from tessera.changes import picks
 from tessera.changes.change import DELIVERED, Ending, Work
 from tessera.changes.lookups import find_change
 from tessera.changes.models import StoredChange
@@ -117,7 +118,7 @@ def _winner(store: Tessera, needed: Needed) -> Needed | None:
     """Return the competing attempt that has landed in place of `needed`, if any."""
     if needed.stored is None or needed.landed:
         return None
-    rivals = _changes_by_task(store, needed.stored.change.assignment.merge.attempts).values()
+    rivals = picks.rivals(store, needed.stored.change)
     return next((_of_change(store, rival) for rival in rivals if rival.change.landed), None)
 
 

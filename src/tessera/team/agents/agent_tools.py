@@ -32,6 +32,7 @@ from msgspec import structs
 from tessera import models
 from tessera.changes.assignments import ASSIGNMENT, Assignment
 from tessera.changes.change import RETURNED
+from tessera.changes.picks import rivals_of
 from tessera.client import task_socket
 from tessera.core.canonical_json import request_json
 from tessera.core.errors import Forbidden, InvalidState, NotFound, StaleLease, TesseraError, Unavailable
@@ -53,7 +54,7 @@ from tessera.repository.git.command import GitError
 from tessera.repository.processes.launcher import Launcher
 from tessera.repository.sandbox.launcher import SandboxLauncher
 from tessera.repository.sandbox.policy import Access
-from tessera.team.agents import history, tools_relay
+from tessera.team.agents import tools_relay
 from tessera.team.agents.committing import path_locks
 from tessera.team.agents.prompts import may_split
 from tessera.worker import Context
@@ -509,7 +510,7 @@ def _without_rivals(context: Context, response: Any) -> Any:
     """Remove the attempts that compete with the agent's own from a list of tasks or of search results."""
     if not isinstance(response, models.Overview | models.Recalled | models.Nouns):
         return response
-    rivals = history.rival_ids(context)
+    rivals = rivals_of(context.store, change_of(context))
     if isinstance(response, models.Overview):
         return structs.replace(
             response, tasks=[task for task in response.tasks if task.task_id not in rivals]

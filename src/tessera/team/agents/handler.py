@@ -525,7 +525,7 @@ class TaskHandler(ABC):
 def _will_continue(context: Context, saved: Checkpoint) -> bool:
     """Return False if an interrupted attempt cannot be resumed: its round has ended, or it has failed."""
     try:
-        found = context.store.code_change(context.lease.task_id)
+        found = context.store.code_change(context.lease.task_id, any_queue=True)
     except TesseraError as error:
         return not isinstance(error, NotFound)
     is_same_round = (found.task.task_id, found.change.round) == (
@@ -542,7 +542,7 @@ def _was_stopped(context: Context) -> bool:
         return False
     if task.state == "cancelled":
         return True
-    return context.store.code_change(task.task_id).change.round != change_of(context).round
+    return context.store.code_change(task.task_id, any_queue=True).change.round != change_of(context).round
 
 
 def _facts(context: Context, saved: Checkpoint, worktree: Worktree | None) -> Facts:

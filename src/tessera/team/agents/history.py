@@ -1,4 +1,4 @@
-"""Look up what a held change continues, and what it competes with."""
+"""Look up what a held change continues."""
 
 from __future__ import annotations
 
@@ -30,11 +30,3 @@ def earlier_rounds(context: Context) -> list[Round]:
 def task_ids(context: Context) -> list[str]:
     """Return the ids of the held task, of those that it retries, and of the earlier changes' tasks."""
     return [task_id for each in (*earlier_changes(context), held(context)) for task_id in each.task_ids]
-
-
-def rival_ids(context: Context) -> set[str]:
-    """Return the ids of the tasks of the competing attempts, which are kept from the agent."""
-    change = change_of(context)
-    others = [each for each in change.assignment.merge.attempts if each != change.change_id]
-    rivals = context.store.code_changes(task_ids=others).changes if others else []
-    return {task_id for rival in rivals for task_id in rival.task_ids}

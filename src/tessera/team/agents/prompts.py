@@ -15,6 +15,7 @@ from tessera.api.prompt_sections import as_text, bullets, indented, section
 from tessera.changes.assignments import Assignment, Merge, Snapshot
 from tessera.changes.change import REASONS, Cause, Phase, Returned
 from tessera.changes.models import StoredChange
+from tessera.changes.picks import rivals_of
 from tessera.changes.problems import kind_of
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
@@ -468,7 +469,7 @@ def related_work(context: Context) -> list[str]:
     failed: list[briefing.Failure] = []
     rivals: list[str] = []
     with suppress(TesseraError):
-        rivals += history.rival_ids(context)
+        rivals += rivals_of(store, change_of(context))
         failed += briefing.failed_relatives(store, lease.children, lease.dependencies)
     omitted = [*failed, briefing.Failure("a competing attempt", rivals, "")]
     subject = briefing.subject_of(team_tasks.leased_title(context), lease.kind, lease.brief)

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 
 from tessera.changes.names import JOIN_KIND
-from tessera.core.errors import Forbidden, InvalidState, RateLimited, ScopeDenied, Unavailable
+from tessera.core.errors import Forbidden, RateLimited, ScopeDenied, Unavailable
 from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import Runtime
 from tessera.landing.dependencies import blocked
@@ -29,7 +29,7 @@ from tessera.team.agents.dependency_check import DependencyCheck
 from tessera.team.agents.handler import Settings
 from tessera.team.supervisor import cleanup
 from tessera.team.verification.gate import VerificationGate
-from tessera.worker import Context, Release, Unfit, Worker
+from tessera.worker import Context, Release, Worker
 from tessera.worker.attempt import Handler
 from tessera.worker.circuit_breaker import CircuitBreaker
 from tessera.worker.claim_loop import MayClaim
@@ -139,13 +139,7 @@ def _holding(handler: Handler, check: DependencyCheck) -> Handler:
     def prepare(context: Context) -> Any:
         if context.lease.kind == JOIN_KIND:
             return check.join(context)
-        try:
-            held_change.hold(context)
-        except InvalidState as error:
-            raise Unfit(
-                f"the queue {context.lease.queue} is not set up for coding agents, and this API key may not"
-                " change that. Start an agent's worker on it once with an admin key"
-            ) from error
+        held_change.hold(context)
         return check.obstacle(context)
 
     async def guarded(lease: Lease, context: Context) -> Any:
