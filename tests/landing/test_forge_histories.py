@@ -29,7 +29,7 @@ STAGES = ((results, "finish"), (results, "output"), (Checker, "run"))  # people 
 # Records its prompt, and only replies to an approval that says "fine".
 AGENT = """\
 prompt=$(cat)
-printf '%s\\n%s\\0' "$TESSERA_TASK_ID" "$prompt" >> {prompts}
+printf '%s\\n%s\\0' "$TESSERA_TASK_ID $(git branch --show-current)" "$prompt" >> {prompts}
 case $prompt in *"needs a response"*" is fine"*) exit ;; esac
 rm -f broken
 echo "$TESSERA_TASK_ID" >> "file-${{TESSERA_TASK_ID##*-}}"
@@ -279,13 +279,13 @@ class History(ForgeWorkers):
         """A new conversation needs the issue's earlier comments too, but none may start a second round."""
         seen = {}
         approvals = Counter()
-        for prompt in self.prompt_file.read_text().split("\0"):
-            task_id = prompt.partition("\n")[0]
+        for prompt in filter(None, self.prompt_file.read_text().split("\0")):
+            task_id, branch = prompt.partition("\n")[0].split()  # each round has its own branch
             words = re.findall(r"\[word \d+]", prompt)
             assert ("EVIL" in prompt, len(words)) == (False, len(set(words))), prompt
-            approvals.update({(word, task_id) for word in words if self.words[word][0] > max(ISSUES)})
+            approvals.update({(word, branch) for word in words if self.words[word][0] > max(ISSUES)})
             texts = {*words, *re.findall(r"Version \d+", prompt)}
-            earlier = seen.setdefault(task_id.rpartition(":")[2], set())
+            earlier = seen.setdefault(self.store.code_change(task_id).change.change_id, set())
             assert texts - earlier or "new since your work" not in prompt, prompt
             earlier |= texts
         assert len(approvals) == len({word for word, _ in approvals})

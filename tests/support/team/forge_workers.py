@@ -13,7 +13,7 @@ from unittest import mock
 import msgspec
 
 from tessera.changes.change import Phase
-from tessera.changes.lookups import output_of
+from tessera.changes.lookups import all_changes, output_of
 from tessera.changes.models import StoredChange
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime, real_runtime
@@ -176,6 +176,14 @@ class ForgeWorkers(Workers):
         issues = config.Issues(self.label) if self.label else None
         forge = self.team.settings(url=self.url, poll_seconds=0.001, pull_requests=rules, issues=issues)
         return msgspec.structs.replace(super()._spec(agents, landing), forge=forge, is_supervised=True)
+
+    def _work(self, agents: dict[str, Any], landing: dict[str, Any]) -> None:
+        """Also let a retry, which has a new id, continue with the scripts of its change."""
+        for found in all_changes(self._store, QUEUE, unfinished=True):
+            directory = self._scripts / found.task.task_id
+            if found.task.requeued_from and not directory.is_symlink() and not directory.exists():
+                directory.symlink_to(found.change.change_id)
+        super()._work(agents, landing)
 
     def _land(self, landing: dict[str, Any]) -> None:
         spec = self._spec(None, landing)
