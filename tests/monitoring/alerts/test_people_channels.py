@@ -105,7 +105,7 @@ def test_a_review_alert_has_the_command_and_the_page(
 
     (title,) = posts(chat, "title")
     (post,) = posts(chat, "message")
-    assert '"fix" needs review' in title
+    assert '"Fix the parser" needs review' in title
     assert "Review with: tessera answer fix" in post
     assert f"/work/reviews/{question_id}" in post
 

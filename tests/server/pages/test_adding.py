@@ -128,6 +128,7 @@ def test_a_task_is_cancelled_without_a_reason(service, queue, ui_client):
 
 
 def test_a_team_gets_a_coding_task_and_its_helper_queues_get_none(service, queue, ui_client):
+    service.queue(queue, coding_agents=True)
     landing = service.queue(f"{queue}.landing")
     ui = ui_client(service.admin)
     ui.send(ADD, ADD, queue=queue, text="Fix it")
