@@ -265,7 +265,8 @@ def test_a_later_review_shows_the_changes_since_the_last_verdict(
     assert ("kept.txt" in shown, "kept.txt" in whole, "+target" in shown + whole) == (False, True, False)
 
     store.cancel("one", "later")
-    store.requeue_tasks(["one"])
+    retry = store.requeue_tasks(["one"]).requeued["one"]
+    project.path.with_name("scripts").joinpath(retry).symlink_to("one")
     workers.land()
     send_back("-m", "Add a third file.")
     project.commit("other.txt", "target")
