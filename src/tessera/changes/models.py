@@ -26,6 +26,7 @@ class AskChanges(Model, frozen=True):
 
     queue: Name | None = None
     phase: Phase | None = None
+    """List only the changes in this phase."""
     unfinished: bool = False
     """List only the changes whose tasks have not ended."""
     task_ids: Annotated[list[KnownId], Meta(max_length=PAGE_MAX)] | None = None
@@ -39,6 +40,7 @@ class AdvanceChange(Model, frozen=True):
 
     task_id: KnownId
     event: AnyEvent
+    """What has happened, as an object whose `type` names one of the events in `tessera.changes.events`."""
     fencing_token: Token | None = None
     """The token of the task's lease. The events `redirected`, `overtaken` and `stopped` need none."""
     output: Document = NULL
@@ -51,6 +53,7 @@ class Round(Answer, frozen=True):
     """What is recorded of one round. A value is null until the change has left that phase."""
 
     number: int
+    """The number of the round, from 0."""
     task_id: str
     """The task in which the round ran. It differs from the change's id after a retry."""
     worker: str | None = None
@@ -75,13 +78,16 @@ class StoredChange(Answer, frozen=True):
     """A change with its newest task. In a list, that task's `brief` is null, and `rounds` is empty."""
 
     change: Change
+    """The state, with its `change_id`, `phase`, `round` and `ending`. It omits default values."""
     task: TaskView
+    """The newest task."""
     title: str
     task_ids: list[str]
     """The ids of all its tasks, oldest first: each retry has its own."""
     checkpoint: Document = NULL
     """The checkpoint of the current phase."""
     rounds: list[Round] = []
+    """The rounds, oldest first."""
 
     @property
     def has_ended(self) -> bool:
@@ -93,6 +99,7 @@ class Changes(Listing, frozen=True):
     """A page of changes. Pass `next` as `after` for the following page."""
 
     changes: list[StoredChange]
+    """The changes on this page."""
     next: int | None = None
 
 

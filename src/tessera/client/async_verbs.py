@@ -875,6 +875,7 @@ class AsyncVerbs:
         addresses: Iterable[str] | None = None,
         kinds: Iterable[str] | None = None,
         versions: Iterable[str] | None = None,
+        only_addressed: Iterable[str] | None = None,
     ) -> models.Announced:
         """Report that a worker is running. `Worker` does this automatically.
 
@@ -887,6 +888,7 @@ class AsyncVerbs:
             addresses: The addresses that it uses in its claims.
             kinds: The kinds of task that it has handlers for. Default: all.
             versions: For a Python app, the versions of the limits, budgets and schedules that it declares.
+            only_addressed: The queues in which it claims only the tasks for its addresses.
 
         Returns:
             The `interval_seconds` after which to call this again.
@@ -899,7 +901,12 @@ class AsyncVerbs:
             worker=worker,
             queues=queues,
             slots=slots,
-            **_only_set(addresses=_listed(addresses), kinds=_listed(kinds), versions=_listed(versions)),
+            **_only_set(
+                addresses=_listed(addresses),
+                kinds=_listed(kinds),
+                versions=_listed(versions),
+                only_addressed=_listed(only_addressed),
+            ),
         )
 
     async def heartbeat_batch(

@@ -37,7 +37,9 @@ from tessera.queue import long_polling
 _REPEATABLE: Final = frozenset({"heartbeat", "submit"})  # idempotent
 _DESTRUCTIVE: Final = frozenset({"cancel"})  # irreversible
 # A model cannot set these.
-_SERVER_FIELDS: Final = frozenset({"addresses", "handover", "layout", "max_attempts", "runner", "sender"})
+_SERVER_FIELDS: Final = frozenset(
+    {"addresses", "handover", "layout", "max_attempts", "only_addressed", "runner", "sender"}
+)
 _encode = msgspec.json.Encoder().encode
 ENDS_LEASE: Final = frozenset({"submit", "split", "park", "release"})
 LEVELS_MAX: Final = 150  # many clients' parsers fail at 200 levels, including the message's envelope

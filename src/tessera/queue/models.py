@@ -871,6 +871,8 @@ class AnnounceWorker(Model, frozen=True):
     versions: Annotated[list[Name], Meta(max_length=KINDS_PER_CLAIM_MAX)] | UnsetType = UNSET
     """For a Python app: the versions of its modules' limits, budgets and schedules, which the store keeps
     while the worker runs."""
+    only_addressed: QueueNames | UnsetType = UNSET
+    """The queues in which it claims only the tasks for its addresses."""
 
 
 class Announced(Answer, frozen=True):

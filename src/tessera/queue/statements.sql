@@ -862,7 +862,7 @@ from lanes l where l.queue = :queue;
 -- name: kinds_of_workers
 -- row: Text
 -- List the kinds that each worker of a queue has announced after a time. The text is empty if it claims all kinds.
-select coalesce(announced_kinds, '') as value from workers where queue = :queue and seen_at > :after;
+select coalesce(announced_kinds, '') as value from workers where queue = :queue and seen_at > :after and only_addressed = 0;
 
 -- name: child_ids
 -- row: ListedTask

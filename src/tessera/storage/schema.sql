@@ -1037,6 +1037,8 @@ create table workers (
   announced_kinds text,
   -- The versions of the declarations that an app's worker runs, as a JSON array (see queue/declared.py).
   announced_versions text,
+  -- 1: in this queue, the worker claims only the tasks for its addresses.
+  only_addressed integer not null default 0,
   primary key (worker, queue)
 ) strict, without rowid;
 create index workers_seen on workers (seen_at);

@@ -1098,6 +1098,8 @@ create table workers (
   announced_kinds text collate "C",
   -- The versions of the declarations that an app's worker runs, as a JSON array (see queue/declared.py).
   announced_versions text collate "C",
+  -- 1: in this queue, the worker claims only the tasks for its addresses.
+  only_addressed bigint not null default 0,
   primary key (worker, queue)
 );
 create index workers_seen on workers (seen_at);

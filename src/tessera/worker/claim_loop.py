@@ -347,7 +347,12 @@ class WorkerRun:
         settings = self._settings
         slots = sum(slots.size for slots in self._dispatched)
         announce = partial(self._async_store.announce_worker, settings.name, settings.queues, slots)
-        return await announce(addresses=settings.addresses, kinds=self._kinds, versions=self._versions)
+        return await announce(
+            addresses=settings.addresses,
+            kinds=self._kinds,
+            versions=self._versions,
+            only_addressed=settings.only_addressed,
+        )
 
     async def _withdraw_versions(self) -> None:
         """Report that this worker's declarations are out of use, which the store would notice later."""

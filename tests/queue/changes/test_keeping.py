@@ -8,7 +8,7 @@ from tessera.changes.events import SentBack
 from tessera.changes.names import JOIN_KIND
 from tessera.core.paging import all_items
 from tessera.errors import NotFound
-from tessera.storage.sqlite.writer import SqliteTransaction
+from tessera.storage.sqlite.readers import SqliteSnapshot
 from tests.queue.changes.conftest import LANDER, on_every_engine, on_sqlite
 from tests.support.refusals import dump
 
@@ -56,8 +56,8 @@ def test_a_page_takes_a_bounded_number_of_statements(team, monkeypatch):
         return run
 
     with monkeypatch.context() as patch:
-        patch.setattr(SqliteTransaction, "all", counted(SqliteTransaction.all))
-        patch.setattr(SqliteTransaction, "one", counted(SqliteTransaction.one))
+        patch.setattr(SqliteSnapshot, "all", counted(SqliteSnapshot.all))
+        patch.setattr(SqliteSnapshot, "one", counted(SqliteSnapshot.one))
         assert len([*all_items(team.store.code_changes, limit=1_000)]) == 10_000
     assert 0 < len([name for name in statements if name != "queue_numbered"]) <= 10 * 60  # that one is cached
 
@@ -104,3 +104,10 @@ def test_erasure_leaves_nothing_of_a_change(team):
     team.land(team.claim_landing())
     team.store.erase_tasks(["a"])
     assert "private" not in repr(dump(team.path))
+
+
+@on_every_engine
+def test_a_worker_is_listed_with_the_queues_in_which_it_takes_only_its_own_tasks(team):
+    team.store.announce_worker("merger", ["q", team.queue("checks")], 1, **LANDER)
+    (worker,) = team.store.agents_and_workers().workers
+    assert (worker.queues, worker.only_addressed) == (["checks", "q"], ["q"])

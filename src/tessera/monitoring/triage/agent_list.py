@@ -122,7 +122,7 @@ class AgentList:
         """Return True if a running worker would take a task, now or after its current ones."""
         return any(
             queue in worker.queues
-            and recipient in (None, *worker.addresses)
+            and (recipient in worker.addresses if recipient else queue not in (worker.only_addressed or ()))
             and sender not in worker.addresses
             for worker in self.workers
         )

@@ -501,6 +501,8 @@ class RunningWorker(Answer, frozen=True):
     """The recipients whose tasks it takes, besides the tasks without a recipient."""
     versions: list[str] | UnsetType = UNSET
     """For a Python app: the versions of the limits, budgets and schedules that it declares."""
+    only_addressed: list[str] | UnsetType = UNSET
+    """The queues in which it takes no tasks without a recipient."""
 
 
 class JoinedAgents(Answer, frozen=True):

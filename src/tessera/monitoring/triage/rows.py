@@ -178,6 +178,7 @@ class RunningAnnouncement(Announcement, frozen=True):
     """A recent announcement, with the JSON array of the `versions` that an app's worker runs."""
 
     versions: str | None
+    only_addressed: int
 
 
 class AnnouncedAddress(Row, frozen=True):

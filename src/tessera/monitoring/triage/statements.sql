@@ -232,11 +232,11 @@ from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join
 
 -- name: announce_worker
 -- Record that a worker serves a queue.
-insert into workers (worker, queue, slots, announced_kinds, announced_versions, seen_at)
-values (:worker, :queue, :slots, :kinds, :versions, :now)
+insert into workers (worker, queue, slots, announced_kinds, announced_versions, only_addressed, seen_at)
+values (:worker, :queue, :slots, :kinds, :versions, :only_addressed, :now)
 on conflict (worker, queue) do update
 set slots = excluded.slots, announced_kinds = excluded.announced_kinds, announced_versions = excluded.announced_versions,
-  seen_at = excluded.seen_at;
+  only_addressed = excluded.only_addressed, seen_at = excluded.seen_at;
 
 -- name: forget_workers
 -- Delete old announcements.
@@ -251,7 +251,7 @@ where w.seen_at >= :since order by w.seen_at desc limit :limit;
 -- name: running_workers
 -- row: RunningAnnouncement
 -- List the announcements after a time, latest first. Null `queues` matches all.
-select w.worker, q.name as queue, w.seen_at, w.announced_versions as versions
+select w.worker, q.name as queue, w.seen_at, w.announced_versions as versions, w.only_addressed
 from workers w cross join queues q on q.queue = w.queue
 where w.seen_at > :after and (:queues::text is null or w.queue in integers(:queues))
 order by w.seen_at desc limit :limit;

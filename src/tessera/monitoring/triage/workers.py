@@ -76,6 +76,7 @@ def announce_worker(tx: Transaction, runtime: Runtime, caller: Caller, request: 
     The worker counts as alive for a minute. Its claims keep tasks that have crashed apart from each other.
     """
     queues = {tasks.accessible_queue(tx, caller, name).queue for name in request.queues}
+    only_addressed = {tasks.accessible_queue(tx, caller, name).queue for name in request.only_addressed or ()}
     warning = key_expiry.warning_for(tx, caller)
     kinds = json_text(request.kinds) if request.kinds else None
     versions = json_text(request.versions) if request.versions else None
@@ -90,6 +91,7 @@ def announce_worker(tx: Transaction, runtime: Runtime, caller: Caller, request: 
             slots=request.slots,
             kinds=kinds,
             versions=versions,
+            only_addressed=int(queue in only_addressed),
             now=tx.now,
         )
     if request.addresses:
@@ -162,12 +164,21 @@ def _running_workers(tx: Transaction, queues: str | None) -> list[RunningWorker]
     addresses_of = _addresses_by_announcement(tx, after)
     served: dict[tuple[str, ...], list[str]] = {}  # workers that share a name may have different addresses
     versions: dict[str, set[str]] = {}
+    only_addressed: set[tuple[str, str]] = set()
     for row in tx.all("running_workers", after=after, queues=queues, limit=LEASES_SCANNED_MAX):
         addresses = addresses_of.get(Announcement(row.worker, row.queue, row.seen_at), ())
         served.setdefault((row.worker, *addresses), []).append(row.queue)
         versions.setdefault(row.worker, set()).update(msgspec.json.decode(row.versions or "[]"))
+        if row.only_addressed:
+            only_addressed.add((row.worker, row.queue))
     return [
-        RunningWorker(name, sorted(names), addresses, sorted(versions[name]) or UNSET)
+        RunningWorker(
+            name,
+            sorted(names),
+            addresses,
+            sorted(versions[name]) or UNSET,
+            sorted(queue for queue in names if (name, queue) in only_addressed) or UNSET,
+        )
         for (name, *addresses), names in sorted(served.items())
     ]
 

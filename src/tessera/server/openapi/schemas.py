@@ -13,6 +13,7 @@ from typing import Any, Final, get_args, get_origin
 
 from msgspec import UNSET, inspect, structs
 
+from tessera.core.models import Model
 from tessera.mcp.tool_schemas import bounds
 from tessera.server.openapi.field_texts import FIELDS, INFORMATIVE_FIELDS, text_of
 
@@ -136,6 +137,10 @@ class Schemas:
         match kind:
             case inspect.UnionType():
                 return self._union(kind, is_request)
+            case inspect.StructType() if not issubclass(kind.cls, Model):  # such as the state of a change
+                return {"type": "object", "additionalProperties": True}
+            case inspect.EnumType():
+                return {"type": "string", "enum": [member.value for member in kind.cls]}
             case inspect.StructType():
                 return self._named(kind.cls, is_request)
             case inspect.ListType():
@@ -161,7 +166,7 @@ class Schemas:
     def _union(self, kind: inspect.UnionType, is_request: bool) -> Schema:
         kinds = [member for member in kind.types if not isinstance(member, inspect.NoneType)]
         schemas = [self._of(member, is_request) for member in kinds]
-        schema = schemas[0] if len(schemas) == 1 else {"anyOf": schemas}
+        schema = schemas[0] if schemas.count(schemas[0]) == len(schemas) else {"anyOf": schemas}
         return schema if len(kinds) == len(kind.types) else _nullable(schema)
 
 

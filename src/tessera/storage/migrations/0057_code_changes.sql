@@ -1,6 +1,9 @@
 -- Null unless the task is routed to another worker's address. Then its own `uses`, or `[]` (see queue/state/routes.py).
 alter table tasks add column own_uses text;
 
+-- 1: in this queue, the worker claims only the tasks for its addresses.
+alter table workers add column only_addressed integer not null default 0;
+
 -- The state of a coding task (see changes/change.py). It has no row before its first event.
 create table code_changes (
   serial integer primary key references tasks,
