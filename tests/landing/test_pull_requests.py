@@ -296,7 +296,7 @@ def test_work_that_comes_after_a_merge_is_kept(project: Project, workers: ForgeW
     (facts,) = predicates(project)
     assert (facts["leftOut"], facts["source"], facts["receipt"]["taskId"]) == (
         commit,
-        project.outputs("a")[0]["commit"],
+        project.round_outputs("a")[0]["commit"],
         "a",
     )
     assert project.git("show", f"{pull['head']['ref']}-later:a") == "2"
@@ -447,7 +447,7 @@ def test_a_parent_learns_that_the_pull_request_of_its_subtask_was_closed(
     workers.scripts(child, "echo 1 > child")
     workers.team.close(workers.reach(child, "CI")["number"])
     workers.run_until(lambda: workers.status("parent") == "done")
-    assert f"{child} (not landed)" in workers.prompts("parent")[0]
+    assert f"{child} (cancelled)" in workers.prompts("parent")[0]
 
 
 def test_a_workers_key_suffices(project: Project, workers: ForgeWorkers) -> None:
