@@ -14,8 +14,8 @@ import pytest
 import tessera
 from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.runtime import real_runtime
+from tessera.landing.dependencies import own_change
 from tessera.landing.lifecycle import issue_messages
-from tessera.landing.merging import approvals
 from tessera.landing.provenance.verification import verify
 from tessera.repository.checks.checker import Checker
 from tessera.repository.config import Agents
@@ -134,7 +134,7 @@ def test_a_comment_on_the_issue_changes_what_lands(workers, monkeypatch, rules, 
 
     places = {
         "committing": (results, "finish"),
-        "submitting": (results, "output"),
+        "submitting": (results, "submission"),
         "checking": (Checker, "run"),
     }
     before_first(monkeypatch, *places[stage], comment)
@@ -308,7 +308,7 @@ def test_only_a_reply_keeps_the_approval_of_a_risky_change(
     project, workers, monkeypatch, response, questions
 ):
     store = project.store
-    monkeypatch.setattr(approvals, "_cancelled_work", lambda *_: ["other"])
+    monkeypatch.setattr(own_change, "cancelled_branches", lambda *_: ["other"])
     workers.rules = None
     issue, task_id = workers.issue("Add a", "echo 1 > a", response)
     workers.run_until(lambda: store.questions(open=True).questions)

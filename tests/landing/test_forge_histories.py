@@ -25,7 +25,7 @@ from tests.support.team.shell_workers import QUEUE
 LABEL = "agents"
 ISSUES = (1, 2)
 ACTIONS = (18, 6)  # before and after the move to a fresh clone
-STAGES = ((results, "finish"), (results, "output"), (Checker, "run"))  # people also write during these
+STAGES = ((results, "finish"), (results, "submission"), (Checker, "run"))  # people also write during these
 # Records its prompt, and only replies to an approval that says "fine".
 AGENT = """\
 prompt=$(cat)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -168,7 +169,7 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     assert "`test ! -e broken` passed on this commit's tree" in cli.run("verify", outcome["landed"])
     story = cli.run("logs", "a", "--no-transcript")
     assert f"landed in main as {outcome['landed'][:12]}, through {pull['html_url']}" in story
-    assert (story.count("landing started"), story.count("sent back: The pull request")) == (3, 2)
+    assert (story.count("landing started"), len(re.findall("sent back +The pull request", story))) == (3, 2)
     assert [noise for noise in ("landing edited", "landing released", '{"') if noise in story] == []
     assert pull["body"].startswith("A person's note.")
     until(lambda: team.issue(issue)["state"] == "closed", "the issue to be closed")
