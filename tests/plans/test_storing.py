@@ -197,9 +197,7 @@ def test_edits_reach_a_retry_until_it_starts(
 def test_removing_a_failed_dependency_frees_a_parked_task(lists: Lists) -> None:
     lists.up("- [ ] A id=a\n- [ ] B after=a\n")
     lists.work(1, ok=False)
-    lease = lists.store.claim("q", worker="w")
-    assert lease
-    lists.store.park(lease.task_id, lease.fencing_token, "It needs A.")
+    assert [task.wait_reason for task in lists.store.tasks("q", "waiting").tasks] == ["input"]
     assert lists.up("- [x] A id=a\n- [ ] B after=a\n") == {"replaced": 1}
     assert lists.work() == ["B"]
 

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from tessera import Tessera
 from tessera.landing.dependencies import task_status
+from tessera.landing.lifecycle import held_change
 from tessera.landing.merging.destinations import Destination
 from tessera.repository.checks.checker import Checker
 from tessera.repository.git.command import GitKilled
@@ -69,7 +69,7 @@ def test_the_rest_of_a_batch_lands_and_the_cancellation_can_be_undone(project, c
 def test_a_landing_that_is_cancelled_while_it_sends_work_back_starts_no_agent(project, workers, before):
     workers.task("a", "touch a.txt broken", "rm broken")
     workers.work()
-    before(Tessera, "advance_code_change", lambda: project.run(*CANCEL, "a"))
+    before(held_change, "report", lambda: project.run(*CANCEL, "a"))
     workers.drain(check=CHECK)
     assert (status(project), len(workers.prompts("a"))) == ("cancelled", 1)
 

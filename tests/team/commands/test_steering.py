@@ -52,7 +52,7 @@ def test_messages_notes_and_instructions_interrupt_the_turn_and_survive_a_stop(p
 
 def test_a_last_moment_message_is_read_or_refused_and_follows_rework(project, workers, monkeypatch):
     finish = results.finish
-    output = results.output
+    output = results.submission
 
     def finish_after_a_message(*args, **options):
         monkeypatch.setattr(results, "finish", finish)
@@ -65,7 +65,7 @@ def test_a_last_moment_message_is_read_or_refused_and_follows_rework(project, wo
         return output(*args, **options)
 
     monkeypatch.setattr(results, "finish", finish_after_a_message)
-    monkeypatch.setattr(results, "output", output_after_a_message)
+    monkeypatch.setattr(results, "submission", output_after_a_message)
     workers.task("a", "echo 1 > one", "echo 2 > two; touch bad", "rm bad")
     workers.drain(check="test ! -e bad")
 
@@ -87,7 +87,7 @@ def test_an_agent_cannot_send_a_message(project, workers):
 
 @cases("strategy", "merge", "squash")
 def test_a_reverted_task_is_redone(project, workers, strategy, tmp_path):
-    workers.task("a", "echo 1 > one", "test ! -e one; echo 1 > one; echo 2 > two")
+    workers.task("a", "echo 1 > one")
     workers.drain(strategy=strategy)
     project.git("worktree", "add", "-b", "undone", str(tmp_path / "clean"))
     project.git("-C", str(tmp_path / "clean"), "revert", "--no-edit", "-m", "1", "HEAD")
@@ -95,12 +95,15 @@ def test_a_reverted_task_is_redone(project, workers, strategy, tmp_path):
     assert "tessera retry a -m" in invoke(project, "retry", "a", code=1)
     assert "empty" in invoke(project, "redo", "a", " ", code=1)
 
-    invoke(project, "retry", "a", "-m", "Add two as well.")
+    output = invoke(project, "retry", "a", "-m", "Add two as well.")
+    follow_up = project.store.code_change("a").change.followed_by
+    assert follow_up in output
+    workers.scripts(follow_up, "test ! -e one; echo 1 > one; echo 2 > two")
     assert "tessera tell a" in invoke(project, "redo", "a", "Twice.", code=1)
     workers.drain(strategy=strategy)
 
-    assert "Add two as well." in workers.prompts("a")[1]
-    assert "could not be merged" not in workers.prompts("a")[1]
+    assert "Add two as well." in workers.prompts(follow_up)[0]
+    assert "could not be merged" not in workers.prompts(follow_up)[0]
     assert {"one", "two"} <= set(project.files())
 
 
@@ -214,15 +217,16 @@ def test_a_free_text_question_takes_plain_text(project):
         asked = project.store.ask("a", token, f"Is it {text}?", answer_schema=schema).question_id
         invoke(project, "questions", "answer", asked, text, code=code)
         assert project.store.question(asked).answer == (None if code else text)
-    assert "not a coding agent's task" in invoke(project, "retry", "a", "-m", "Hello.", code=1)
+    assert "coding agent" in invoke(project, "retry", "a", "-m", "Hello.", code=1)
 
 
 def test_a_task_that_delivered_nothing_is_sent_back(project, workers):
     workers.sections = {"is_supervised": True}
-    workers.task("a", "echo Which file?", "echo 1 > one")
+    workers.task("a", "echo Which file?")
     workers.task("b", "cp one two", depends_on=["a"])
-    assert "needs acceptance" in workers.drain(gates=True)
-    invoke(project, "redo", "a", "The file one.")
+    workers.drain(gates=True)
+    assert (workers.prompts("b"), project.store.task("b").wait_reason) == ([], "input")
+    workers.scripts(steering.redo(project.store, "a", "The file one.", "ann"), "echo 1 > one")
     workers.drain()
     workers.drain()
     assert {"one", "two"} <= set(project.files())
@@ -230,11 +234,12 @@ def test_a_task_that_delivered_nothing_is_sent_back(project, workers):
 
 
 def test_a_redo_comment_reaches_later_rounds(project, workers):
-    workers.task("a", "true", "touch a a.log", "rm a.log")
+    workers.task("a", "true")
     workers.drain()
-    invoke(project, "redo", "a", "Keep the API.")
+    follow_up = steering.redo(project.store, "a", "Keep the API.", "ann")
+    workers.scripts(follow_up, "touch a a.log", "rm a.log")
     workers.drain(gates=True)
-    assert [prompt.count("Keep the API.") for prompt in workers.prompts("a")] == [0, 1, 1]
+    assert [prompt.count("Keep the API.") for prompt in workers.prompts(follow_up)] == [1, 1]
 
 
 def test_the_gates_ask_no_agent_to_undo_a_persons_work(project, workers):
@@ -245,3 +250,17 @@ def test_the_gates_ask_no_agent_to_undo_a_persons_work(project, workers):
     workers.drain(gates=True)
     assert "a.log" in project.store.task("a").park_reason
     assert len(workers.prompts("a")) == 1
+
+
+def test_landed_work_is_taken_over_as_a_follow_up(project, workers):
+    workers.task("a", "touch one")
+    workers.drain()
+    output = invoke(project, "take-over", "a")
+    follow_up = project.store.code_change("a").change.followed_by
+    assert f"tessera take-over {follow_up} --done" in output
+    project.git("switch", f"tessera-takeover/{follow_up}-1")
+    project.commit("two", "")
+    project.git("switch", "main")
+    invoke(project, "take-over", "a", "--done")
+    workers.drain()
+    assert {"one", "two"} <= set(project.files())

@@ -13,9 +13,9 @@ pytestmark = pytest.mark.costly
 def test_a_checklists_change_gets_the_default_review(project, cli, tmp_path, by_default):
     project.write_config({"program": AGENT}, review={"by_default": by_default})
     plan = tmp_path / "plan.md"
-    plan.write_text("- [ ] Add a\n  > write a a\n  > verdict approve\n")  # the reviewer reads the same steps
+    plan.write_text("Add a\n\n> write a a\n> verdict approve\n")  # the reviewer reads the same steps
 
-    output = cli.run("up", str(plan), "--drain")
+    output = cli.run("up", str(plan), "--format", "whole", "--drain")
 
     assert ("review: every change" in output) == by_default
     assert project.holds("main:a")

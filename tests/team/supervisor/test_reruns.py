@@ -113,7 +113,7 @@ def test_a_service_reports_an_ending_only_to_readers_of_its_queue(tmp_path: Path
         for queue, key in keys.items():
             with tessera.open(service.url, key=key) as store, pytest.raises(NotFound) as caught:
                 store.task(scenario.first, follow=True)
-            ending = {"task_id": scenario.first, "state": "dead", "outcome": {}}
+            ending = {"task_id": scenario.first, "state": "dead", "outcome": {"ending": None}}
             assert caught.value.extra.get("ending") == (ending if queue == "work" else None)
 
 
