@@ -1,13 +1,14 @@
-"""Finding the user's repository, and following a branch through the renames in its reflogs."""
+"""Finding the user's repository, following a branch through renames, and finding uncommitted work."""
 
 import os
 import subprocess
 
 import pytest
 
-from tessera.changes.git_history import reflog
+from tessera.changes.git_history import landed, reflog
 from tessera.changes.git_history.reader import Reader, reader_near
-from tests.support.git_repositories import new_repository
+from tessera.changes.stored import UNCOMMITTED, Landed
+from tests.support.git_repositories import git, new_repository
 
 CASES = {
     "kept": ("", "wip"),
@@ -46,3 +47,39 @@ def test_a_store_inside_a_repository_leads_to_it_from_any_directory(tmp_path, mo
 
     assert reader_near(str(git_dir / "tessera" / "tessera.db")) == Reader(git_dir)
     assert reader_near("postgresql://localhost/tessera") is None
+
+
+@pytest.mark.parametrize(
+    ("text", "is_committed", "in_files", "in_branch"),
+    [
+        ("applied", False, True, False),
+        ("edited since", False, True, False),
+        ("uncommitted", False, False, False),  # after `tessera undo`
+        ("committed", False, False, False),  # after `git restore`
+        ("edited since", True, True, True),
+    ],
+)
+def test_uncommitted_work_is_present_unless_its_files_are_as_before(
+    tmp_path, text, is_committed, in_files, in_branch
+):
+    root = new_repository(tmp_path / "project")
+    clone = Reader(root / ".git" / "tessera" / "git")
+
+    def commit(directory, content):
+        (directory / "a b").write_text(content)
+        git(directory, "add", "--all")
+        git(directory, "commit", "-m", content)
+
+    commit(root, "committed")
+    git(tmp_path, "clone", str(root), "work")
+    for content in ("uncommitted", "applied"):
+        commit(tmp_path / "work", content)
+    git(tmp_path, "clone", "--bare", "work", str(clone.git_dir))
+    (root / "a b").write_text(text)
+    if is_committed:
+        commit(root, text)
+
+    applied, branch = clone.head()
+    landings = {("a",): Landed(applied, branch + UNCOMMITTED, "b")}
+    assert bool(landed.in_own_branches(Reader(root / ".git"), landings)["a",].commit) is in_files
+    assert bool(landed.in_branch(root / ".git", branch, landings)["a",].commit) is in_branch

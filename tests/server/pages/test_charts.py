@@ -222,8 +222,9 @@ def test_a_name_keeps_its_colour() -> None:
 
 def test_the_overview_shows_the_cost_of_today(ui: UiClient) -> None:
     """The amount is that of the day's page of costs."""
-    [(path, amount)] = re.findall(
-        r'href="([^"]+)"><span>Spent today[^$]*(\$[\d.]+)', ui.http.get("/admin").text
+    [(path, shown)] = re.findall(
+        r'href="([^"]+)"><span>Spent today.*?<b[^>]*>([^<]+)', ui.http.get("/admin").text, re.DOTALL
     )
+    amount = "$0.00" if shown == "none recorded" else shown  # soon after midnight
 
     assert [amount] == (re.findall(r"Cost(\$[\d.]+)\s+Tokens", ui.get(path).text) or ["$0.00"])

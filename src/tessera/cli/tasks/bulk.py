@@ -241,6 +241,8 @@ def cancel_many(store: Tessera, emit: Any, reason: str | None, is_all: bool, **s
         result = store.cancel_tasks(named, DEFAULT_REASON if reason is None else reason, change_id=change_id)
         for found in changes_among(store, named, phase=Phase.LANDING):
             task_id = found.task.task_id
+            if found.change.landed and task_id in result.passed_over:
+                result.passed_over[task_id] += f", and has landed as commit {found.change.landed.landed[:12]}"
             if warning := landing_warning(found):
                 result.cancelled[:] = [each for each in result.cancelled if each != task_id]
                 result.passed_over[task_id] = warning
