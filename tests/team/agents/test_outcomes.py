@@ -32,7 +32,7 @@ def test_answers_resume_the_conversation(project: Project, workers: Workers) -> 
 
     workers.work(program=AGENT)
 
-    assert project.outputs("a")[0]["files"] == ["a", "b"]
+    assert project.round_outputs("a")[0]["files"] == ["a", "b"]
     assert [str(prompts(project, "a")).count(text) for text in ("WHICH PORT", "WHICH HOST")] == [1, 1]
     assert "left running were stopped" in str(prompts(project, "a"))
 
@@ -44,7 +44,7 @@ def test_a_person_accepts_work_without_a_report(project: Project, workers: Worke
 
     workers.work(program=AGENT)
 
-    assert [(output["answer"], output["files"]) for output in project.outputs("a")] == [("Added a.", ["a"])]
+    assert [(output["answer"], output["files"]) for output in project.round_outputs("a")] == [("Added a.", ["a"])]
 
 
 def test_markers_replace_the_tool(project: Project, workers: Workers) -> None:
@@ -53,7 +53,7 @@ def test_markers_replace_the_tool(project: Project, workers: Workers) -> None:
 
     workers.work({"check": "make {all}", "gates": True}, program=AGENT)
 
-    assert project.outputs("a")[0]["answer"] == "Added a. Shall I add b?"
+    assert project.round_outputs("a")[0]["answer"] == "Added a. Shall I add b?"
     assert project.outputs("b") == [{"answer": "It is fine.", "branch": None, "outcome": "no_change"}]
     assert f"`make {{all}}`\n{gates.RULES}" in prompts(project, "a")[0]
 
@@ -67,7 +67,7 @@ def test_a_server_does_not_block_the_task(
 
     workers.work(program=AGENT)
 
-    assert project.outputs("a")[0]["files"] == ["a"]
+    assert project.round_outputs("a")[0]["files"] == ["a"]
     assert project.running() == []
 
 
@@ -89,7 +89,7 @@ def test_a_report_survives_a_killed_worker(project: Project, workers: Workers) -
 
     workers.work(program=AGENT)
 
-    assert [(output["answer"], output["files"]) for output in project.outputs("a")] == [("Added a.", ["a"])]
+    assert [(output["answer"], output["files"]) for output in project.round_outputs("a")] == [("Added a.", ["a"])]
 
 
 def test_an_outage_pauses_the_account(
