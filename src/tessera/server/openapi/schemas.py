@@ -138,7 +138,7 @@ class Schemas:
             case inspect.UnionType():
                 return self._union(kind, is_request)
             case inspect.StructType() if not issubclass(kind.cls, Model):  # such as the state of a change
-                return {"type": "object", "additionalProperties": True}
+                return {"type": "object"}
             case inspect.EnumType():
                 return {"type": "string", "enum": [member.value for member in kind.cls]}
             case inspect.StructType():
