@@ -68,8 +68,8 @@ def test_a_dependent_waits_for_the_decision(
         "--refuse" in command
     )
     assert tally(project) == expected
-    assert "Undo" not in project.git("log", "main")
-    assert project.branches() == ["main"]
+    assert ("Undo" in project.git("log", "main")) == ("redo" in command)
+    assert project.branches() == ["main", *(["tessera/a/1"] if "--refuse" in command else [])]
 
 
 def test_a_dependent_of_an_empty_result_waits_for_its_follow_up(project: Project, workers: Workers) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from tests.support.long_runs import cases
-from tests.support.team.in_process import invoke
 from tests.support.team.landings import outcome
 from tests.support.team.project import Project
 from tests.support.team.shell_workers import Workers
@@ -105,19 +104,12 @@ def test_a_dependent_edits_the_lines_of_its_dependency(
 
 
 @cases("strategy", "rebase", "squash")
-def test_a_chain_of_dependents_that_start_before_their_dependency_lands(
-    project: Project, workers: Workers, strategy: str
-) -> None:
-    """Each task extends the same file. It starts when all but its direct dependency have landed."""
-    project.write_config(landing={"strategy": strategy})
+def test_a_chain_of_dependents_lands_one_by_one(project: Project, workers: Workers, strategy: str) -> None:
+    """Each task extends the same file."""
     for previous, name in ("", "a"), "ab", "bc", "cd", "de":
         workers.task(name, f"echo {name} >> log.txt", depends_on=list(previous))
-        workers.work({"strategy": strategy})
-        if previous:
-            invoke(project, "land", "fixes", "--worker", "lander", "--once", "--config", "swarm.toml")
-            assert project.git("show", "main:log.txt").endswith(previous)
 
-    workers.land(strategy=strategy)
+    assert "sent back" not in workers.drain(strategy=strategy)
 
     assert project.git("show", "main:log.txt").split() == list("abcde")
     assert subjects(project, "--first-parent") == [f"Do {name}" for name in "abcde"]

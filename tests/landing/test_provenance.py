@@ -218,7 +218,7 @@ def test_batch_and_crash(
     monkeypatch.setattr(Path, "unlink", crash_after_signing)
     landings.land(project, check="exit 0", strategy=strategy)
     attester.Attester(
-        Repository(project.path, real_runtime()), print, real_runtime(), publishes=False
+        Repository(project.path, real_runtime()), project.store, print, real_runtime(), publishes=False
     ).retry()
 
     assert len(project.files(archive.REF)) == 4

@@ -182,9 +182,9 @@ class MergeQueue:
         return result
 
     def _waiting(self) -> list[Candidate]:
-        """Return the waiting branches, in the order in which this worker claimed their tasks."""
+        """Return the waiting branches, in the order in which they were claimed, and then submitted."""
         waiting = [c for c, result in self._results.copy().items() if result is None and not c.is_withdrawn]
-        return sorted(waiting, key=lambda candidate: candidate.context.lease.claimed_at)
+        return sorted(waiting, key=lambda each: (each.context.lease.claimed_at, each.change.since))
 
     def _decide(self, candidates: Sequence[Candidate], result: Outcome | Exception) -> None:
         for candidate in candidates:

@@ -53,7 +53,7 @@ _FORMAT: Final = "--format=%H%x00%an <%ae>%x00%at%x00%cn <%ce>%x00%ct%x00%B"
 
 
 class _Draft(msgspec.Struct, frozen=True):
-    """A statement that lacks only the receipt of the task `task_id`."""
+    """A statement that lacks only its time, and the receipt of the task `task_id`."""
 
     statement: Statement
     task_id: str | None
@@ -95,9 +95,8 @@ class Attester:
         """
         if landed.is_uncommitted:  # no commit of the user's history is concerned
             return
-        now = rfc3339_uncached(self._runtime.now_us())
         try:
-            draft = _draft_for(self._repository, candidate, landed, now)
+            draft = _draft_for(self._repository, candidate, landed)
             if draft is None:
                 return
             self._outbox.mkdir(exist_ok=True)
@@ -159,7 +158,8 @@ class Attester:
                     self._retry_at_us = self._runtime.elapsed_us() + RETRY_SECONDS * SECOND_US
                     continue
                 receipt = _receipt(self._store, draft.task_id) if draft.task_id else None
-            predicate = replace(draft.statement.predicate, receipt=receipt)
+            now = rfc3339_uncached(self._runtime.now_us())
+            predicate = replace(draft.statement.predicate, receipt=receipt, recorded_at=now)
             complete = replace(draft.statement, predicate=predicate)
             write_atomically(file.with_suffix(".json"), msgspec.json.encode(complete))
             file.unlink()
@@ -192,7 +192,7 @@ class Attester:
             )
 
 
-def _draft_for(repository: Repository, candidate: Candidate, landed: Landed, now: str) -> _Draft | None:
+def _draft_for(repository: Repository, candidate: Candidate, landed: Landed) -> _Draft | None:
     """Build the provenance statement for the merge of `candidate`.
 
     Return None if the task changed nothing and no commit was made.
@@ -232,7 +232,7 @@ def _draft_for(repository: Repository, candidate: Candidate, landed: Landed, now
     predicate = Predicate(
         method,
         landed.into,
-        now,
+        "",
         Task(candidate.change_id, candidate.task.queue, candidate.title),
         commits=tuple(other for other, _ in others),
         source=source.commit if source and not candidate.is_unchanged else None,
@@ -325,20 +325,16 @@ def _contributors(repository: Repository, candidate: Candidate, landed: Landed, 
     person's.
     """
     git = repository.clone.git
-    states = (pull_request_state.read(each.landing) for each in candidate.rounds[:-1])
-    records = [*(state.record for state in states if state), *filter(None, [candidate.pull_request])]
+    states = [pull_request_state.read(each.landing) for each in candidate.rounds]
+    records = filter(None, [*(state.record for state in states if state), candidate.pull_request])
     heads = [landed.head or base]
     heads += [record.head for record in records if record.head and record.url == landed.pull_request]
     submitted = list[str]()
-    for each in candidate.rounds:
+    for each, state in zip(candidate.rounds, states, strict=True):
         work = work_in(each.output)
         if work and commit_message.cause_of(candidate.change, each) != Cause.HAND_BACK:
             submitted.append(work.commit)
-        if (
-            each is not candidate.rounds[-1]
-            and (state := pull_request_state.read(each.landing))
-            and state.record.number
-        ):
+        if each.cause == Cause.PULL_REQUEST or (state and state.record.number):
             break  # later rounds start from the pull request, which may have other people's commits
     agent_commits = _log(git, submitted, base)
     origins = {commit.origin for commit in agent_commits}

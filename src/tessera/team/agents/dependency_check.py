@@ -106,7 +106,7 @@ class DependencyCheck:
             self._reported.add(dependency.task_id)
             self.say(f"blocked: {leased_title(context)}: {cause}. No task that needs it will start.{fix}")
         question = f'This task {cause}. Answer "{RUN}" to start it without that work.{fix}'
-        subject = {"task": failed.task_id, **(FOR_SENDER if has_sender else {})}
+        subject = {"task": dependency.task_id, **(FOR_SENDER if has_sender else {})}
         return Park(question, None, ANSWER_SCHEMA, "dependency", subject)
 
 
