@@ -150,7 +150,7 @@ def test_work_on_another_branch_lands(project: Project, workers: Workers, switch
 
     workers.work()
     assert project.files() == ["README"]
-    assert project.files(project.outputs("a")[0]["branch"]) == ["README", "a.txt", "b.txt"]
+    assert project.files(project.round_outputs("a")[0]["branch"]) == ["README", "a.txt", "b.txt"]
     assert "mine" not in project.git("--git-dir", str(project.state / "git"), "branch")
     workers.land()
 
@@ -209,7 +209,7 @@ def test_changes_that_git_would_overlook_are_committed(project: Project, workers
 
     workers.work()
 
-    assert project.outputs("a")[0]["files"] == ["README", "config/new", "docs/new", "second.txt"]
+    assert project.round_outputs("a")[0]["files"] == ["README", "config/new", "docs/new", "second.txt"]
 
 
 def test_a_nested_repository_fails_the_attempt_and_is_kept(project: Project, workers: Workers) -> None:
@@ -319,7 +319,7 @@ def test_side_work_next_to_other_changes_is_a_warning(
 
     assert "warning: Do a: the result does not include" in workers.work()
 
-    assert project.outputs("a")[0]["files"] == ["b.txt"]
+    assert project.round_outputs("a")[0]["files"] == ["b.txt"]
     assert any("saved." in branch for branch in project.branches())
 
 
@@ -333,7 +333,7 @@ def test_only_the_agents_own_side_work_counts(project: Project, workers: Workers
 
     assert "warning" not in workers.work()
 
-    assert (workers.errors("a"), project.outputs("a")[0]["branch"]) == ([], None)
+    assert (workers.errors("a"), project.round_outputs("a")[0]["branch"]) == ([], None)
 
 
 @cases("strategy", "squash", "merge")

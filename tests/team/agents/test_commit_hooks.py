@@ -203,7 +203,7 @@ def test_a_worker_that_is_killed_in_a_hook_loses_nothing(project: Project, worke
 
     workers.work(command="false")
 
-    assert (workers.errors("a"), project.outputs("a")[0]["files"]) == ([], ["token"])
+    assert (workers.errors("a"), project.round_outputs("a")[0]["files"]) == ([], ["token"])
 
 
 @pytest.mark.costly
