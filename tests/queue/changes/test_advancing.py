@@ -173,6 +173,10 @@ def test_a_dependent_that_a_worker_has_parked_resumes_with_the_retry(team):
     store.park("b", lease.fencing_token, "It needs a.", purpose="dependency", subject={"task": "a"})
     retry = team.retry("a")
     assert (store.task("b").wait_reason, store.task("b").depends_on) == ("dependencies", [retry])
+    store.cancel(retry, "not yet")
+    store.park("b", team.claim().fencing_token, "It needs a.", purpose="dependency", subject={"task": "a"})
+    team.retry(retry)
+    assert store.task("b").wait_reason == "dependencies"
 
 
 @on_sqlite
