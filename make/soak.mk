@@ -19,10 +19,11 @@ SOAK.replay := tests/system/durable/differential/%
 SOAK.simulation := tests/system/simulation/%
 SOAK.sizes := tests/system/sizes/% tests/system/durable/test_%
 SOAK.coding := $(addprefix tests/,landing/% plans/% repository/% team/%)
+SOAK.changes := tests/team/lead/test_agreement_histories.py
 SOAK.teams := tests/team/lead/test_team_histories.py tests/team/lead/test_change_histories.py
 SOAK.workflows := tests/system/agents/test_workflows.py
 SOAK.year := tests/maintenance/test_year.py
-SOAK_PARTS := agents api caches checkout coding crash forges histories kills landing machines model powercut production races replay simulation sizes teams workflows year
+SOAK_PARTS := agents api caches changes checkout coding crash forges histories kills landing machines model powercut production races replay simulation sizes teams workflows year
 # The files that have a long form: by their own code, through Hypothesis, or through their directory's helpers.
 HAS_LONG_FORM = $(sort $(shell grep -rlE --include 'test_*.py' 'TESSERA_LONG|long_runs|@given' tests) \
 	$(foreach suite,cases durable model race sizes,$(wildcard tests/system/$(suite)/test_*.py)))
@@ -38,7 +39,7 @@ soak: test-tools  ## the long tests outside the parts that `make soak-PART` runs
 		--numprocesses $(PROCESSES) --dist loadfile
 
 # These parts are mostly the seeds of a few tests, so the processes share files.
-$(addprefix soak-,api caches checkout crash forges histories kills landing machines powercut production replay simulation teams): soak-%: test-tools
+$(addprefix soak-,api caches changes checkout crash forges histories kills landing machines powercut production replay simulation teams): soak-%: test-tools
 	$(LONG_PYTEST) $(call files_of,$*) --numprocesses $(PROCESSES) --dist load
 
 $(addprefix soak-,model races sizes workflows): soak-%: test-tools
@@ -48,7 +49,7 @@ soak-agents: test-tools
 	$(LONG_PYTEST) $(filter-out $(SOAK.workflows),$(call files_of,agents)) --numprocesses $(PROCESSES) --dist loadfile
 
 soak-coding: test-tools
-	$(LONG_PYTEST) $(filter-out $(call files_of,caches checkout histories kills landing machines teams),$(call files_of,coding)) --numprocesses $(PROCESSES) --dist loadfile
+	$(LONG_PYTEST) $(filter-out $(call files_of,caches changes checkout histories kills landing machines teams),$(call files_of,coding)) --numprocesses $(PROCESSES) --dist loadfile
 
 soak-year: .venv/dev
 	$(LONG_PYTEST) $(SOAK.year) --capture=no

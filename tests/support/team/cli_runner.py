@@ -21,6 +21,12 @@ class InProcess:
 
     def run(self, *args: str, code: int = 0) -> str:
         """Run a command, assert its exit code, and return its output with that of its child processes."""
+        exit_code, output = self.attempt(*args)
+        assert exit_code == code, output
+        return output
+
+    def attempt(self, *args: str) -> tuple[object, str]:
+        """Run a command that may fail, and return its exit code and its output."""
         self._capfd.readouterr()
         with pytest.MonkeyPatch.context() as patch:
             patch.chdir(self._project.path)
@@ -30,9 +36,7 @@ class InProcess:
                 patch.setenv(name, value)
             with pytest.raises(SystemExit) as exit_info:
                 main(self._project.unconfined(args), prog_name="tessera")
-        output = "".join(self._capfd.readouterr())
-        assert exit_info.value.code == code, output
-        return output
+        return exit_info.value.code, "".join(self._capfd.readouterr())
 
     def paste(self, command: str) -> str:
         """Run a command that Tessera has suggested, assert that it succeeds, and return its output."""
