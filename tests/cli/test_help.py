@@ -157,6 +157,8 @@ def test_every_list_is_paged_by_the_same_options() -> None:
             continue  # `status` summarises the first page, and `tasks unread` reads all
         if row.name == "doubted_tasks":
             continue  # `tasks doubts` reads all pages
+        if row.name == "code_changes":
+            continue  # `status` reads all pages
         if row.name == "task_messages":
             continue  # `tasks show` prints the newest page
         options = {

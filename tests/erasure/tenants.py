@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tessera import Tessera, opening
+from tessera.changes.change import Work
+from tessera.changes.events import Submitted
 from tessera.storage.transfer_tables import tables
 from tessera.testing import World
 from tests.monitoring.alerts.rules import poll_once
@@ -28,6 +30,7 @@ class Tenant:
         self._conversation()
         self._failure()
         self._cancellation()
+        self._change()
         self._stored_data()
         return self
 
@@ -86,6 +89,13 @@ class Tenant:
             {**step, "detail": {"text": marker}, "input": f'"{marker}"'},
         ]
         store.record_steps(*held, steps)
+
+    def _change(self):
+        self._enqueue()
+        task_id, token = self._claim()
+        self.store.heartbeat(task_id, token, checkpoint=[self.marker])
+        submitted = Submitted(Work(self.marker, "abcd"), lands=False)
+        self.store.advance_code_change(task_id, submitted, token, {"answer": self.marker})
 
     def _failure(self):
         store = self.store

@@ -8,6 +8,10 @@ from pathlib import Path
 from typing import Any
 
 from tessera import Tessera
+from tessera.changes.assignments import Assignment, Merge, with_assignment
+from tessera.changes.change import Work
+from tessera.changes.events import Submitted
+from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.limits import CHUNK_BYTES_MAX
 from tessera.models import Lease, Receipt
 from tessera.storage.tables.declarations import TABLES, Exported
@@ -85,6 +89,7 @@ class Scenario:
             self._chat,
             self._tasks,
             self._lineage,
+            self._change,
             self._settings,
             self._files,
         ):
@@ -110,6 +115,17 @@ class Scenario:
         self.receipts.append(
             self.store.submit(lease.task_id, lease.fencing_token, output, key, not error, error)
         )
+
+    def _change(self) -> None:
+        """Leave a picked attempt with the merge worker."""
+        store = self.store
+        brief = with_assignment({}, Assignment(merge=Merge("main", attempts=("change",))))
+        token = self.lease("change", "flow", brief=brief, alone=["path:src"]).fencing_token
+        store.heartbeat("change", token, checkpoint={"session": "s"})
+        store.advance_code_change("change", Submitted(Work("b", "abcd"), lands=True), token, {"answer": "a"})
+        landing = store.claim("flow", "merger", addresses=[DEFAULT_LANDER], only_addressed=["flow"])
+        store.pick_attempt("change", landing.fencing_token)
+        store.release("change", landing.fencing_token)
 
     def _retention(self) -> None:
         store = self.store

@@ -76,7 +76,7 @@ RECORDS = {
     "code_changes": Record({"queue": "q"}, _LOOKUP, in_cli_script=False),
     "advance_code_change": Record(
         {**LEASE, "event": {"type": "submitted", "work": None, "lands": True}},
-        _LEASED | {"invalid_state"},
+        _LEASED | {"invalid_state", "idempotency_conflict"},
         not_modelled=_CHANGES,
         in_cli_script=False,
     ),

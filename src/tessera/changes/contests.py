@@ -60,4 +60,6 @@ def _approved_last(tx: Transaction, attempts: list[Found]) -> str | None:
     """Return the id of the attempt that has the newest approval, in any of its rounds."""
     change_ids = {serial: found.change.change_id for found in attempts for serial in found.serials}
     answers = tx.all("review_answers", serials=json_text(sorted(change_ids)))
-    return next((change_ids[row.serial] for row in answers if rivals.is_approval(row.answer)), None)
+    approvals = [row for row in answers if rivals.is_approval(row.answer)]
+    newest = max(approvals, key=lambda row: (row.answered_at, row.question), default=None)
+    return None if newest is None else change_ids[newest.serial]

@@ -27,7 +27,7 @@ from tessera.changes.rows import RoundRow
 from tessera.changes.transitions import Action, Cancel, Finish, FollowUp, Land, RunAgent, Step
 from tessera.core import needs
 from tessera.core.canonical_json import canonical, json_text
-from tessera.core.errors import InvalidRequest, InvalidState
+from tessera.core.errors import IdempotencyConflict, InvalidRequest, InvalidState
 from tessera.core.limits import OUTPUT_BYTES_MAX, REASON_BYTES_MAX, TITLE_CHARS_MAX
 from tessera.core.models import NULL
 from tessera.core.runtime import Runtime
@@ -221,7 +221,9 @@ class _Planner(Struct, frozen=True):
         if isinstance(receipt, Exception):
             raise receipt
         if receipt.replayed:
-            raise InvalidState(f"another result already has the idempotency key {receipt.idempotency_key}")
+            raise IdempotencyConflict(
+                f"another result already has the idempotency key {receipt.idempotency_key}"
+            )
         write = partial(group.write, self.tx, self.runtime)
         return _Planned(self.change, write, Advanced(task_id, STATES[DONE], receipt))
 

@@ -62,4 +62,6 @@ class ReviewAnswer(Row, frozen=True):
     """An answer to a review of the task with this serial (row number), as JSON."""
 
     serial: int
+    question: int
+    answered_at: int
     answer: str | None

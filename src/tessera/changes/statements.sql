@@ -97,8 +97,8 @@ where s.state + 0 <> 3;
 
 -- name: review_answers
 -- row: ReviewAnswer
--- List the answers to the reviews that the tasks in `serials` (a JSON array) have asked for, newest first.
-select q.serial, coalesce(q.answer, i.input) as answer
+-- List the answers to the reviews that the tasks in `serials` (a JSON array) have asked for.
+select q.serial, q.question, q.answered_at, coalesce(q.answer, i.input) as answer
 from json_each(:serials) j cross join questions q on q.serial = j.value::bigint
   left join task_inputs i on i.serial = q.serial and i.park = q.park
-where q.purpose = 'review' and coalesce(q.answered_at, 0) > 0 order by q.answered_at desc, q.question desc;
+where q.purpose = 'review' and coalesce(q.answered_at, 0) > 0;

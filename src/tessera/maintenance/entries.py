@@ -148,6 +148,7 @@ class TaskEntry(Model, frozen=True, tag="task"):
     layout: Layout | UnsetType = UNSET
     route: LabelValue | UnsetType = UNSET  # the address to which it was handed on
     code_change: Change | UnsetType = UNSET  # the state of a coding task that has had an event
+    picked_parks: Count | UnsetType = UNSET  # its `parks` when it was picked among competing attempts
 
 
 class RoundEntry(Model, frozen=True, tag="round"):
@@ -165,6 +166,8 @@ class RoundEntry(Model, frozen=True, tag="round"):
     cause: str | None = None
     submitted_at: str | None = None
     ended_at: str | None = None
+    agent_token: Count | None = None  # this field and the next are of the leases that have reported
+    landing_token: Count | None = None
 
 
 class ResultEntry(Model, frozen=True, tag="result"):

@@ -82,9 +82,7 @@ class TaskPage:
             for table in TABLES
             if isinstance(part := table.export, Exported) and part.query
         }
-        self._changes = {
-            row.task_id: records.change_in(row) for row in tx.all("code_changes_of", serials=serials)
-        }
+        self._changes = {row.task_id: row for row in tx.all("code_changes_of", serials=serials)}
         rounds = tx.all("code_rounds_of", serials=serials) if self._changes else []
         self._rounds = group_by(rounds, lambda row: row.task_id)
         self._waits = suspensions.of_tasks(tx, (row.serial for row in rows))
@@ -113,6 +111,7 @@ class TaskPage:
             self._left_out[row.task_id] = f"its brief {_DAMAGED}"
         title = self._titles.get(row.serial)
         details: TaskDetails = self._details[row.serial]
+        change = self._changes.get(row.task_id)
         parked = row.state == WAITING and row.wait_reason == INPUT
         return TaskEntry(
             task_id=row.task_id,
@@ -146,7 +145,8 @@ class TaskPage:
             uses=resources.named(routes.own_uses(row), resources.TOGETHER),
             alone=resources.named(routes.own_uses(row), resources.ALONE),
             route=routes.route_of(row) or UNSET,
-            code_change=self._changes.get(row.task_id, UNSET),
+            code_change=records.change_in(change) if change else UNSET,
+            picked_parks=UNSET if change is None or change.picked_parks is None else change.picked_parks,
             labels=label_text.decode(row.labels) or UNSET,
             unread_by=next((part.sender for part in self._rows_of(row, "sent_tasks")), UNSET),
             unique_key=details.unique_key,
@@ -255,6 +255,8 @@ class TaskPage:
                 part.cause,
                 rfc3339_or_none(part.submitted_at),
                 rfc3339_or_none(part.ended_at),
+                part.agent_token,
+                part.landing_token,
             )
 
     def _result(self, task_id: str, result: ExportedResult) -> ResultEntry | None:

@@ -293,8 +293,6 @@ class TaskParts:
         self._plan.add(
             "save_code_round",
             entry,
-            agent_token=None,
-            landing_token=None,
             output=optional_document(entry.output, "output", OUTPUT_BYTES_MAX),
             agent=optional_document(entry.agent, "agent", CHECKPOINT_BYTES_MAX),
             landing=optional_document(entry.landing, "landing", CHECKPOINT_BYTES_MAX),

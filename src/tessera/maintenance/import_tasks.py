@@ -141,7 +141,8 @@ class Tasks:
         if progress is not None:
             plan.add("import_progress", task_id=task_id, **progress)
         if entry.code_change:
-            plan.add("save_code_change", records.change_row(task_id, entry.code_change))
+            picked_parks = entry.picked_parks if isinstance(entry.picked_parks, int) else None
+            plan.add("save_code_change", records.change_row(task_id, entry.code_change, picked_parks))
         if schema is not None:
             plan.add("import_park_schema", task_id=task_id, park=entry.parks, input_schema=schema)
         if row.state == DEAD:

@@ -256,6 +256,8 @@ def test_refusals(team):
     refused(team, "stale_lease", store.advance_code_change, "a", submitted, token + 1)
     refused(team, "invalid_state", store.advance_code_change, "a", Merged(LANDED), token)
     refused(team, "invalid_state", store.advance_code_change, "a", Redirected("again"), round=1)
+    store.submit(plain, team.claim("plain").fencing_token, None, f"a:{token}")
+    refused(team, "idempotency_conflict", store.advance_code_change, "a", Submitted(None, lands=False), token)
     refused(team, "invalid_request", store.pick_attempt, "a", 0)
     refused(team, "not_found", store.pick_attempt, "unknown", token)
     refused(team, "forbidden", elsewhere.pick_attempt, "a", token)

@@ -40,6 +40,7 @@ _EXAMPLE_REQUESTS: Final = {
     "EraseTasks": {"labels": {"tenant": "acme"}, "dry_run": True},
     "EraseRecords": {"store": "customers", "prefix": "acme:", "dry_run": True},
     "EraseObjects": {"bucket": "cases", "prefix": "acme:", "dry_run": True},
+    "AdvanceChange": {"task_id": "t_1", "event": {"type": "redirected", "why": "Also add a test."}},
     "RemoveQueue": {"name": "review", "dry_run": True},
 }
 
