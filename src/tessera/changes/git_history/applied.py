@@ -31,7 +31,7 @@ def is_absent(git: Reader, commit: str, branch: str, *, in_files: bool) -> bool:
         return False
     with suppress(Unreadable, OSError):  # git may have collected the commit
         clone = Reader(git.common_dir / STATE / "git")
-        paths = clone.fields("diff-tree", "-rz", "--name-only", "--no-renames", f"{commit}^", commit)
+        paths = clone.fields("diff-tree", "-r", "-z", "--name-only", "--no-renames", f"{commit}^", commit)
         paths = paths[:COMPARED_FILES_MAX]
         current = _in_files(git, branch, paths) if in_files else _in_commit(git, HEADS + branch, paths)
         if current is None or not paths:

@@ -25,7 +25,7 @@ def superseded_tasks(store: Tessera, task_ids: Sequence[str]) -> dict[str, str]:
     from tessera.changes.change import Ending
     from tessera.changes.lookups import changes_among
 
-    reasons = {}
+    reasons: dict[str, str] = {}
     named = set(task_ids)
     with suppress(TesseraError):  # the command reports its own result
         for found in changes_among(store, task_ids):
