@@ -297,6 +297,7 @@ def test_work_that_is_only_on_a_side_branch_or_in_the_stash_fails(
     project: Project, workers: Workers, script: str, place: str, restore: str
 ) -> None:
     """The work is saved, and the error tells the next attempt how to restore it."""
+    workers.sections = {"lands": False}
     workers.task("first", "echo one > first.txt")  # the merged work of a dependency is not the agent's change
     obey = f"grep -oE 'git {restore} [0-9a-f]+' \"$task/prompt.$run\" | sh -e"
     workers.task("a", script, obey, depends_on=["first"])

@@ -15,6 +15,7 @@ from tessera.api.briefing import CLOSE_SCORE_MIN
 from tessera.core.errors import Forbidden
 from tessera.core.names import REFLEXES
 from tessera.core.text_tasks import own_words
+from tessera.landing.lifecycle import held_change
 from tessera.library import Tessera
 from tessera.queue.models import Lease
 from tessera.team.agents import prompts
@@ -94,6 +95,7 @@ def test_tools_only_read_and_only_with_the_store_scope(
     results = []
 
     def work(lease: Lease, context: Context) -> None:
+        held_change.hold(context)
         with tools.serving(context):
             for name in ("put_record", "put_records", "put_object", "publish_feed"):
                 assert "unknown tool" in agent.call(name)
@@ -240,7 +242,17 @@ def test_retired_reflexes_and_solved_tasks_are_omitted(store: Tessera) -> None:
 def test_a_failed_dependency_is_explained_once(store: Tessera) -> None:
     fail(store)
     store.enqueue(queue="once", kind="code", brief={"task": TASK}, depends_on=["old"])
-    failed, similar = prompts.related_work(store, store.claim("once", "w"), TASK)
+    sections = []
+
+    def work(lease: Lease, context: Context) -> None:
+        held_change.hold(context)
+        sections.extend(prompts.related_work(context))
+
+    worker = Worker("once", store, name="w")
+    worker.handles()(work)
+    worker.run(once=True)
+
+    failed, similar = sections
     assert ("the vault is gone" in failed, similar) == (True, "")
 
 

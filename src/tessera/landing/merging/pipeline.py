@@ -258,8 +258,10 @@ class Pipeline:
         """Delete the branches of landed work, also of failed and interrupted attempts, and report it."""
         branches = self._repository.branches
         task_ids = [candidate.change_id, *candidate.task_ids]
-        is_call = candidate.change.source is not None  # its subtasks land with it
-        subtasks = delivery.subtasks(candidate.context.store, candidate.task) if is_call else ()
+        store = candidate.context.store
+        # The subtasks of a workflow's calls land with them.
+        calls = store.code_changes(task_ids=task_ids).changes if candidate.change.source else []
+        subtasks = (subtask for call in calls for subtask in delivery.subtasks(store, call.task))
         with_subtasks = [*task_ids, *(task_id for each in subtasks for task_id in each.task_ids)]
         self._delete_branches(candidate, with_subtasks)
         for task_id in set(task_ids):
