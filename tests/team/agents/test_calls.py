@@ -60,7 +60,7 @@ def test_a_workflow_decides_what_lands(project, tmp_path, monkeypatch):
     assert project.git("show", f"{result['repaired']}:fixed.txt") == "1"
     assert result["given_up"] == "Too hard."
     assert {"bad", "half.txt", "unlanded.txt", "scratch"}.isdisjoint(project.files())
-    assert "2 landed, 4 returned to a workflow, 1 failed" in output
+    assert "2 landed, 1 finished without changes, 3 left on its branch, 1 failed" in output
 
     assert read(store, cards.board, cards.AskBoard(10)).counts[Stage.RETURNED] == 4
 
@@ -71,7 +71,7 @@ def test_a_workflow_decides_what_lands(project, tmp_path, monkeypatch):
     assert ("Draft", "Drafted.") in [
         (event.name, event.data.strip()) for event in events_of(store, workflow.task_id)
     ]
-    with pytest.raises(InvalidState, match="part of the workflow"):
+    with pytest.raises(InvalidState, match="part of a workflow"):
         steering.redo(store, result["unlanded"], "Again.", "Ann")
 
     monkeypatch.setenv("XDG_STATE_HOME", project.env["XDG_STATE_HOME"])

@@ -97,6 +97,15 @@ class Candidate:
         # Earlier releases counted the rounds without recording their causes.
         return (Cause.MERGE_QUEUE,) * (self.change.round - len(returned.causes)) + returned.causes
 
+    def subtask_ids(self) -> list[str]:
+        """Return the ids of the subtasks whose work lands with it: those of all of a workflow's calls."""
+        if self.change.source is None:
+            return []
+        store = self.context.store
+        calls = store.code_changes(task_ids=list(self.task_ids)).changes
+        subtasks = (subtask for call in calls for subtask in delivery.subtasks(store, call.task))
+        return [task_id for subtask in subtasks for task_id in subtask.task_ids]
+
     def all_questions(self) -> list[Question]:
         """Read the questions of all rounds and phases, oldest first."""
         questions: list[Question] = []

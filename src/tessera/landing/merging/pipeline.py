@@ -258,11 +258,7 @@ class Pipeline:
         """Delete the branches of landed work, also of failed and interrupted attempts, and report it."""
         branches = self._repository.branches
         task_ids = [candidate.change_id, *candidate.task_ids]
-        store = candidate.context.store
-        # The subtasks of a workflow's calls land with them.
-        calls = store.code_changes(task_ids=task_ids).changes if candidate.change.source else []
-        subtasks = (subtask for call in calls for subtask in delivery.subtasks(store, call.task))
-        with_subtasks = [*task_ids, *(task_id for each in subtasks for task_id in each.task_ids)]
+        with_subtasks = [*task_ids, *candidate.subtask_ids()]
         self._delete_branches(candidate, with_subtasks)
         for task_id in set(task_ids):
             for name, tip in branches.of_task(name_of(task_id)).items():

@@ -19,7 +19,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import visible
 from tessera.landing.gates import findings
-from tessera.landing.lifecycle import delivery, other_clones
+from tessera.landing.lifecycle import other_clones
 from tessera.landing.lifecycle.commit_message import with_trailers
 from tessera.landing.lifecycle.outcomes import Held, NeedsChanges, Outcome
 from tessera.landing.merging import branch_check, check_gaps, gating
@@ -290,11 +290,7 @@ class Branches:
         self._remote.delete_branch(branch, head)
         self._remote.delete_work(sources)
         local = self._repository.branches
-        task_ids = {candidate.change_id, *candidate.task_ids}
-        if candidate.change.source:  # the subtasks of a workflow's call land with it
-            for subtask in delivery.subtasks(candidate.context.store, candidate.task):
-                task_ids.update(subtask.task_ids)
-        for task_id in task_ids:
+        for task_id in {candidate.change_id, *candidate.task_ids, *candidate.subtask_ids()}:
             for name, commit in local.of_task(name_of(task_id)).items():
                 if any(self._git.is_ancestor(commit, source) for source in sources):
                     local.delete(name, if_part_of=commit)
