@@ -274,6 +274,9 @@ def test_idle_pull_requests_cost_few_requests_and_no_writes(
         assert len(lossy.requests) <= polls + (3 + 5 * size) * (1 + polls // 30)
         if isinstance(team, GitHubTeam):  # each resource counts once, and is then answered from its ETag
             assert team.server.used["bot"] - used <= 4 + 5 * size
+        with mock.patch.object(store, "_call", wraps=store._call) as calls:
+            watcher.poll()
+        assert [call.args[0] for call in calls.call_args_list] == ["counts", "code_changes"]
         team.push("main", {"unrelated": "text"})
         watcher.poll()
         assert store.tasks(QUEUE).tasks == before

@@ -151,3 +151,6 @@ def test_idle_issues_cost_no_requests(github_team, store):
             proxy.requests.clear()
             idle.poll()
         assert len(proxy.requests) == 1
+        with mock.patch.object(store, "_call", wraps=store._call) as calls:
+            idle.poll()
+        assert calls.call_count <= 6  # of the store, for any number of issues
