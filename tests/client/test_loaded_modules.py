@@ -113,7 +113,7 @@ def test_status_imports_the_team_only_if_there_is_one(tmp_path) -> None:
         }
         assert modules & unwanted == set()
         assert sum(name.startswith("tessera") for name in modules) < 330
-        store.define_queue("loads.landing")
+        store.define_queue("loads", coding_agents=True)
         modules = status_modules(tmp_path)
     assert "tessera.repository.git" in modules
     assert modules & {"asyncio", "tessera.worker", "tessera.repository.git.repository"} == set()

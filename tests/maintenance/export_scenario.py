@@ -9,8 +9,8 @@ from typing import Any
 
 from tessera import Tessera
 from tessera.changes.assignments import Assignment, Merge, with_assignment
-from tessera.changes.change import Work
-from tessera.changes.events import Submitted
+from tessera.changes.change import Ending, Work
+from tessera.changes.events import SentBack, Stopped, Submitted
 from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.limits import CHUNK_BYTES_MAX
 from tessera.models import Lease, Receipt
@@ -117,15 +117,29 @@ class Scenario:
         )
 
     def _change(self) -> None:
-        """Leave a picked attempt with the merge worker."""
+        """Leave a picked attempt with the merge worker in its second round, and stop another change."""
         store = self.store
+        submitted = Submitted(Work("b", "abcd"), lands=True)
+
+        def landing() -> int:
+            return store.claim(
+                "work", "merger", addresses=[DEFAULT_LANDER], only_addressed=["work"]
+            ).fencing_token
+
         brief = with_assignment({}, Assignment(merge=Merge("main", attempts=("change",))))
-        token = self.lease("change", "flow", brief=brief, alone=["path:src"]).fencing_token
+        token = self.lease("change", "work", brief=brief, alone=["path:change"]).fencing_token
         store.heartbeat("change", token, checkpoint={"session": "s"})
-        store.advance_code_change("change", Submitted(Work("b", "abcd"), lands=True), token, {"answer": "a"})
-        landing = store.claim("flow", "merger", addresses=[DEFAULT_LANDER], only_addressed=["flow"])
-        store.pick_attempt("change", landing.fencing_token)
-        store.release("change", landing.fencing_token)
+        store.advance_code_change("change", submitted, token, {"answer": "a"})
+        token = store.heartbeat("change", landing(), checkpoint={"review": "r"}).fencing_token
+        store.advance_code_change("change", SentBack("the check fails"), token)
+        store.park("change", self.claim("work", "change").fencing_token, "Which fix?")
+        store.resume("change", "the first")
+        store.advance_code_change("change", submitted, self.claim("work", "change").fencing_token, {})
+        token = landing()
+        store.pick_attempt("change", token)
+        store.release("change", token)
+        token = self.lease("stopped", "work").fencing_token
+        store.advance_code_change("stopped", Stopped(Ending.WITHDRAWN, "its issue was closed"), token)
 
     def _retention(self) -> None:
         store = self.store

@@ -99,6 +99,5 @@ where s.state + 0 <> 3;
 -- row: ReviewAnswer
 -- List the answers to the reviews that the tasks in `serials` (a JSON array) have asked for.
 select q.serial, q.question, q.answered_at, coalesce(q.answer, i.input) as answer
-from json_each(:serials) j cross join questions q on q.serial = j.value::bigint
-  left join task_inputs i on i.serial = q.serial and i.park = q.park
-where q.purpose = 'review' and coalesce(q.answered_at, 0) > 0;
+from questions q left join task_inputs i on i.serial = q.serial and i.park = q.park
+where q.serial in integers(:serials) and q.purpose = 'review' and coalesce(q.answered_at, 0) > 0;
