@@ -62,7 +62,7 @@ def test_a_workflow_decides_what_lands(project, tmp_path, monkeypatch):
     assert {"bad", "half.txt", "unlanded.txt", "scratch"}.isdisjoint(project.files())
     assert "2 landed, 1 finished without changes, 3 left on its branch, 1 failed" in output
 
-    assert read(store, cards.board, cards.AskBoard(10)).counts[Stage.RETURNED] == 4
+    assert read(store, cards.board, cards.AskBoard(10)).counts[Stage.RETURNED] == 3
 
     (workflow,) = store.tasks("workflows").tasks
     others = [task for task in store.tasks().tasks if task.task_id != workflow.task_id]
