@@ -45,6 +45,7 @@ from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.system.identity import user_name
 from tessera.core.system.install_hints import HOW_TO_GET_POSTGRES
 from tessera.library import Tessera
+from tessera.maintenance import old_changes
 from tessera.queue import long_polling, task_traces
 from tessera.storage.port import HasInbox, LoopCapable
 
@@ -503,8 +504,14 @@ def _guarded(operation: str) -> Verb:
 def _transport(url: str, runtime: Runtime, *, is_guarded: bool = False) -> LocalTransport:
     try:
         if is_database(url):
-            return _postgres_transport(url, runtime, is_guarded)
-        return _d1_transport(url, runtime) if is_d1(url) else _sqlite_transport(url, runtime)
+            transport = _postgres_transport(url, runtime, is_guarded)
+        else:
+            transport = _d1_transport(url, runtime) if is_d1(url) else _sqlite_transport(url, runtime)
+        with ExitStack() as on_error:
+            on_error.callback(transport.close)
+            old_changes.convert(transport.engine)
+            on_error.pop_all()
+        return transport
     except Unavailable as error:
         # An unreachable or busy store raises a subclass. A plain, definite error will not go away by waiting.
         error.permanent |= error.definite and type(error) is Unavailable

@@ -19,6 +19,7 @@ from typing import Any, Final
 from msgspec import structs
 from msgspec.structs import asdict
 
+from tessera.changes.names import LANDING_QUEUE_SUFFIX
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, Unavailable
 from tessera.core.limits import BATCH_BYTES_MAX, INTEGER_MAX
@@ -45,6 +46,7 @@ _PARTS: Final = (
 _HASH: Final = re.compile(rb"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
 _SEEN_HASHES_MAX: Final = 100_000  # the set is then cleared, because exporting a blob twice is harmless
 IMPORTED_TOGETHER_MAX: Final = 500  # entries that an import writes per transaction
+_FORMAT_OF_0_9: Final = 8
 Line = Mapping[str, Any]
 _NOT_SETTINGS: Final = ("type", "instructions", "limits", "pinned")
 # Each feed, bucket, object version and step blob needs its own reads, which are round trips on D1.
@@ -181,7 +183,7 @@ def import_lines(store: Any, lines: Iterable[Line], on_progress: Callable[[int],
     number, header = next(numbered, (1, {}))
     with _at_line(number):
         _check_header(header)
-    importer = _Import(store)
+    importer = _Import(store, has_old_teams=header["format"] <= _FORMAT_OF_0_9)
     count = 1
     ended = False
     for count, (number, line) in enumerate(numbered, 2):
@@ -239,8 +241,9 @@ def _at_line(number: int) -> Iterator[None]:
 class _Import:
     """An import in progress: the batch that is being collected, and the totals so far."""
 
-    def __init__(self, store: Any) -> None:
+    def __init__(self, store: Any, *, has_old_teams: bool) -> None:
         self._store = store
+        self._has_old_teams = has_old_teams
         self._existing: dict[str, QueueConfig] = {queue.name: queue for queue in store.queues()}
         self._queues: set[str] = set()  # the queues that appear in the export
         self._batch: list[tuple[int, Line, bytes]] = []
@@ -346,6 +349,9 @@ class _Import:
         self._queues.add(name)
         if name not in self._existing:
             self._existing[name] = self._store.define_queue(**_chosen(settings, line.get("pinned")))
+        team = name.removesuffix(LANDING_QUEUE_SUFFIX)
+        if self._has_old_teams and team != name and team in self._queues and not self._existing[team].coding_agents:
+            self._store.define_queue(team, coding_agents=True)  # those versions went by the merge queue
         existing_queue = asdict(self._existing[name])
         if differences := [
             f"{key} {value}"

@@ -20,6 +20,7 @@ from functools import partial
 from msgspec import Raw
 
 from tessera.access.grants import Caller, require_admin, require_task_access
+from tessera.changes import reading
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, TesseraError, Unavailable
 from tessera.core.limits import DETAIL_CHARS_MAX, TASKS_PER_CHANGE_MAX
@@ -61,6 +62,7 @@ from tessera.maintenance.import_settings import Settings
 from tessera.maintenance.import_task_parts import TaskParts
 from tessera.maintenance.import_tasks import Tasks
 from tessera.maintenance.models import Imported, ImportEntries
+from tessera.maintenance.old_changes import conversion
 from tessera.maintenance.rows import PendingLink
 from tessera.queue.lifecycle import endings
 from tessera.queue.lifecycle.endings import Waiter
@@ -85,6 +87,8 @@ def import_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: I
         # Tasks refer to lanes by number. The engine creates the lanes, then runs this operation again.
         raise Overdue(partial(_add_lanes, lanes))
     batch = _Batch(plan, entries)
+    if any(task.queue in reading.coding_queues(tx) for task in batch.tasks.new.values()):
+        plan.add("set_meta", name=conversion.CURSOR, value=0)
     needs_another_call = request.finish and _plan_finish(plan, batch, request.queues)
     runtime.crash_point("import_entries.read")
 
@@ -218,8 +222,9 @@ def _plan_finish(plan: Plan, batch: _Batch, queue_names: list[str] | None) -> bo
     Each call processes one page of the first of these steps that has work left:
 
     1. Create the links, such as dependencies, that were postponed until the other task was imported.
-    2. Make waiting tasks ready if they have nothing left to wait for.
-    3. Unpause the queues in `queue_names`, or all queues if it is None.
+    2. Convert the changes that version 0.9 or an earlier one has stored.
+    3. Make waiting tasks ready if they have nothing left to wait for.
+    4. Unpause the queues in `queue_names`, or all queues if it is None.
     """
     tx = plan.tx
     queues = plan.covered(queue_names)
@@ -227,11 +232,17 @@ def _plan_finish(plan: Plan, batch: _Batch, queue_names: list[str] | None) -> bo
     links: list[PendingLink] = tx.all("deferred_links", **page)
     unblocked: list[TaskRow] = [] if links else tx.all("waiting_for_nothing", **page)
 
-    # The first two steps must wait until the entries of this batch are in the store.
-    if plan.defers_links or (batch.imported and (links or unblocked)):
+    may_convert = bool(batch.tasks.new) and bool(reading.coding_queues(tx))
+    is_converting = tx.one("conversion_cursor") is not None
+
+    # The first three steps must wait until the entries of this batch are in the store.
+    if plan.defers_links or (batch.imported and (links or may_convert or is_converting or unblocked)):
         return True
     if links:
         _create_postponed_links(plan, links)
+        return True
+    if is_converting:
+        plan.then(conversion.Page(tx).write)
         return True
 
     _release_unblocked(plan, unblocked)

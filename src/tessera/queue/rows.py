@@ -589,7 +589,8 @@ class TitleRow(Row, frozen=True):
 class Member(Row, frozen=True):
     """One task in a lineage (chain of requeues).
 
-    `origin` is the serial (row number) of the lineage's first task.
+    `origin` is the serial (row number) of the lineage's first task. `holds_change` is 1 if it has the state of
+    a change that it has either delivered or not yet finished.
     """
 
     origin: int
@@ -599,6 +600,7 @@ class Member(Row, frozen=True):
     state: int
     updated_at: int
     dependencies: int
+    holds_change: int
 
 
 class SentRow(Row, frozen=True):

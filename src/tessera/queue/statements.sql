@@ -1088,7 +1088,8 @@ with recursive earlier (serial, requeued_from) as (
   select x.serial, t.serial from earlier x cross join tasks t on t.requeued_from = x.serial where x.requeued_from is null
   union all select l.origin, t.serial from later l cross join tasks t on t.requeued_from = l.serial
 )
-select m.origin, t.serial, t.task_id, t.queue, t.state, t.updated_at, t.dependencies
+select m.origin, t.serial, t.task_id, t.queue, t.state, t.updated_at, t.dependencies,
+  (select count(*) from code_changes c where c.serial = t.serial and (t.state <> 3 or c.ending is not null)) as holds_change
 from (select origin, serial from later union select origin, origin from later) m
   cross join tasks t on t.serial = m.serial
 order by t.serial;

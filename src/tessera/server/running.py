@@ -54,7 +54,9 @@ async def open_store(parts: ServiceParts, stop: asyncio.Event) -> AsyncEngine | 
     has_logged = False
     while not stop.is_set():
         try:
-            return parts.open_engine(asyncio.get_running_loop())
+            engine = parts.open_engine(asyncio.get_running_loop())
+            await old_changes.convert_on_loop(engine)
+            return engine
         except StoreStarting as error:
             if parts.runtime.elapsed_us() >= until_us:
                 raise

@@ -67,6 +67,7 @@ FEATURES = (
     "retention",
     "erasure",
     "maintenance",
+    "maintenance/old_changes",
 )
 _NAME = re.compile(r"-- name: (\w+)\n")  # without `^`, which would make every command scan far more slowly
 _ROW = re.compile(r"^-- row: (\w+)\n", re.MULTILINE)

@@ -91,7 +91,7 @@ class Links:
         by_key: dict[int, Prerequisite] = {}
         for link in self._links[task.serial]:
             row = self.rows[link.prerequisite]
-            if row.state in FAILED:
+            if row.state in FAILED or self.lineages.is_superseded(row.serial):
                 row = self.current(row.serial)
             # Among the children in one lineage, only the newest counts.
             key = self.lineages.origin(row.serial) if link.is_child else row.serial

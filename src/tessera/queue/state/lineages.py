@@ -4,6 +4,9 @@ A *lineage* is a chain of requeues: the original task, its replacement, and so o
 `tasks.requeued_from`. A requeue always continues from the lineage's current task, so a lineage does not
 branch. Stores written by earlier releases can contain branches, however.
 
+A coding task from version 0.9 or earlier has several stages in its lineage. Each was done when it handed the
+work on, so such a task is *superseded*: its success says nothing about the work as a whole.
+
 A *duplicate* arises in an application's transaction, where a call gets its id before its uniqueness is
 decided. If the key is then taken, that id belongs to a cancelled task whose reason names the *survivor*.
 That reason is the stored link between them, so its wording must not change.
@@ -78,7 +81,7 @@ class Lineages:
         2. The last task that was not cancelled, if it succeeded.
         3. The newest task.
         """
-        members = self.members(serial)
+        members = self._since_superseded(serial)
         if not members:
             return serial
         uncancelled = [member for member in reversed(members) if member.state != CANCELLED]
@@ -90,8 +93,13 @@ class Lineages:
 
         Cancelled replacements are ignored. Return None if there is no replacement.
         """
-        later = (member for member in reversed(self.members(serial)) if member.serial > serial)
+        later = (member for member in reversed(self._since_superseded(serial)) if member.serial > serial)
         return next((member for member in later if member.state != CANCELLED), None)
+
+    def is_superseded(self, serial: int) -> bool:
+        """Return True if a task belongs to an earlier stage of its work."""
+        members = self._since_superseded(serial)
+        return bool(members) and serial < members[0].serial
 
     def with_dependencies(self, task: TaskRow) -> int:
         """Return the serial (row number) under which a task's dependencies are stored.
@@ -101,8 +109,17 @@ class Lineages:
         """
         if task.dependencies:
             return task.serial
-        earlier = (member for member in reversed(self.members(task.serial)) if member.serial < task.serial)
-        return next((member.serial for member in earlier if member.dependencies), task.serial)
+        members = self.members(task.serial)
+        for member in reversed(members):
+            is_landing = member.queue != members[0].queue and self.is_superseded(member.serial)
+            if member.serial < task.serial and member.dependencies and not is_landing:
+                return member.serial
+        return task.serial
+
+    def _since_superseded(self, serial: int) -> Sequence[Member]:
+        """Return the members of a lineage, from the first one that has the state of a change, if any."""
+        members = self.members(serial)
+        return members[next((index for index, member in enumerate(members) if member.holds_change), 0) :]
 
 
 L = TypeVar("L", ListedTask, OutcomeRow)
@@ -126,15 +143,24 @@ def in_place(tx: Transaction, rows: list[L], *, children: bool) -> list[L]:
     return sorted(rows, key=lambda row: lineages.origin(row.serial))
 
 
-def successors(tx: Transaction, rows: Iterable[TaskRow | NamedTask]) -> dict[int, str]:
-    """Find the replacement of each dead or cancelled task in `rows`.
+def successors(
+    tx: Transaction, rows: Iterable[TaskRow | NamedTask], *, with_superseded: bool = False
+) -> dict[int, str]:
+    """Find the replacement of each dead or cancelled task in `rows`, and optionally of each superseded one.
 
     Return a map from the old task's serial (row number) to the replacement's id. Tasks that were not requeued
     are omitted.
     """
-    failed = [row.serial for row in rows if row.state in FAILED]
-    lineages = Lineages(tx, failed)
-    return {serial: later.task_id for serial in failed if (later := lineages.successor(serial))}
+    states = {row.serial: row.state for row in rows if row.state in (ENDED if with_superseded else FAILED)}
+    lineages = Lineages(tx, states)
+    replacements = {}
+    for serial, state in states.items():
+        if state in FAILED and (later := lineages.successor(serial)):
+            replacements[serial] = later.task_id
+        elif state == DONE and lineages.is_superseded(serial):
+            current = lineages.current(serial)
+            replacements[serial] = next(each.task_id for each in lineages.members(serial) if each.serial == current)
+    return replacements
 
 
 def surviving(tx: Transaction, task: TaskRow) -> TaskRow:

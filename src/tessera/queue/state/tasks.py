@@ -144,7 +144,7 @@ def replacements(tx: Transaction, dependencies: Iterable[NamedTask]) -> dict[str
     A task that depends on a failed task can then wait for the replacement instead.
     """
     old = {task.serial: task for task in dependencies}
-    replacement_ids = lineages.successors(tx, old.values())
+    replacement_ids = lineages.successors(tx, old.values(), with_superseded=True)
     cancelled = numbered(
         tx, (serial for serial in old.keys() - replacement_ids if old[serial].state == CANCELLED)
     )

@@ -1,0 +1,52 @@
+-- name: has_old_changes
+-- row: Scalar
+-- 1 if a conversion is unfinished, or a landing in the old format is newer than the last conversion. Only the newest
+-- task of each state is read. A workflow's landing has a parent. An unfinished import converts its own tasks.
+select count(*) as value from meta m
+where m.name in ('converting_after', 'converted_until')
+  and (m.name = 'converting_after' or exists (
+    select 1 from queues q cross join lanes l on l.queue = q.queue and l.kind = 'land'
+      cross join (select 0 as state union all select 1 union all select 2 union all select 3 union all select 4) s on true
+      cross join tasks t on t.serial = (select max(n.serial) from tasks n where n.lane = l.lane and n.state = s.state)
+    where q.name like '%.landing' and t.serial > m.value and t.parent is null and t.requeued_from is null))
+  and not exists (select 1 from queues q where q.paused > 1 and q.name like '%.landing');
+
+-- name: conversion_cursor
+-- row: Scalar
+-- The serial after which the conversion of old changes continues. No row unless one is in progress.
+select value from meta where name = 'converting_after';
+
+-- name: begin_conversion
+-- Record the newest task that the conversion of old changes is certain to see.
+insert into meta (name, value) values ('converted_until', (select coalesce(max(serial), 0) from tasks))
+on conflict (name) do update set value = excluded.value;
+
+-- name: end_conversion
+-- Record that the conversion of old changes is complete.
+delete from meta where name = 'converting_after';
+
+-- name: first_tasks_after
+-- row: Scalar
+-- The serials of the next tasks in `queues` (a JSON array of numbers) that are not retries.
+select serial as value from tasks
+where serial > :after and queue + 0 in integers(:queues) and requeued_from is null order by serial limit :limit;
+
+-- name: closed_issues_among
+-- row: Scalar
+-- Those of the tasks in `serials` (a JSON array) whose newest note about their issue says that it was closed.
+select n.serial as value from json_each(:serials) j cross join notes n on n.note = (
+  select max(m.note) from notes m where m.serial = j.value::bigint and m.kind in ('issue_closed', 'issue_reopened'))
+where n.kind = 'issue_closed';
+
+-- name: adopt_task
+-- Give the task that holds a converted change its labels and its depth.
+update tasks set labels = :labels, depth = :depth, revision = revision + 1 where task_id = :task_id;
+
+-- name: move_questions
+-- Move the questions of the task `serial` to another task, which keeps their ids valid.
+update questions set (serial, queue) = (select t.serial, t.queue from tasks t where t.task_id = :task_id)
+where serial = :serial;
+
+-- name: rename_dependency
+-- Make a task's questions about a failed dependency name another task. `old` and `new` are JSON strings.
+update questions set subject = replace(subject, :old, :new) where serial = :serial and purpose = 'dependency';
