@@ -21,6 +21,7 @@ from tessera.core.loggers import get_logger
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
 from tessera.core.system.asyncio_waits import cancel_all, wait_until_set
+from tessera.maintenance import old_changes
 from tessera.queue.schedules import slot_clock
 from tessera.queue.schedules.rows import SlotClock
 from tessera.search import indexing

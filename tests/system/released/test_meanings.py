@@ -1,16 +1,12 @@
 """The upgrade stores the meanings that the earliest releases gave to questions and notes by their wording."""
 
-from contextlib import ExitStack, closing
+from contextlib import closing
 
 import pytest
 
 import tessera
-from tessera.core.runtime import real_runtime
-from tessera.storage.d1.database import Database
-from tessera.storage.d1.statements import BoundStatement
-from tessera.testing.postgres import database
 from tests.support import raw_sql
-from tests.system.cloudflare.databases import Databases
+from tests.system.released.changes.old_team import execute
 
 COMMAND = "echo 'naïve\\n;' -- alter table missing; create table more (a) ?"
 AS_WRITTEN_THEN = (
@@ -21,19 +17,11 @@ AS_WRITTEN_THEN = (
     "alter table queues drop column pinned_settings",
     "alter table tasks drop column app_attempts",
     "alter table workers drop column announced_versions",
+    "alter table tasks drop column own_uses",
+    "drop table code_changes",
+    "drop table code_rounds",
     "delete from migrations where version >= 53",
 )
-
-
-@pytest.fixture(params=["sqlite", "postgres", "d1"])
-def url(request, tmp_path):
-    with ExitStack() as stack:
-        if request.param == "postgres":
-            yield stack.enter_context(database(request.getfixturevalue("postgres")))
-        elif request.param == "d1":
-            yield stack.enter_context(Databases(1)).urls[0]
-        else:
-            yield str(tmp_path / "store.db")
 
 
 @pytest.mark.costly
@@ -51,13 +39,7 @@ def test_markers_become_columns(url):
         for text in ('The answer "always" to question q_1 is revoked.', "The issue is odd."):
             store.note(text, "t")
         store.note("Use tabs.", "t", worker="ann (person)")
-    if url.startswith("d1"):
-        with closing(Database(url, real_runtime())) as old:
-            old.run(list(map(BoundStatement, AS_WRITTEN_THEN)))
-    else:
-        with closing(raw_sql.connect(url)) as old:
-            for statement in AS_WRITTEN_THEN:
-                old.execute(statement)
+    execute(url, *AS_WRITTEN_THEN)
 
     with tessera.open(url) as store:
         questions = store.questions("t").questions

@@ -44,8 +44,6 @@ def convert_next(tx: Transaction, runtime: Runtime) -> bool:
     if not (tx.writable and are_pending(tx, runtime)):  # another process may have been faster
         return False
     page = conversion.Page(tx)
-    runtime.crash_point("convert_changes.read")
-
     page.write()
-    runtime.crash_point("convert_changes.written")
+    runtime.crash_point("migrate.written")
     return bool(page.serials)

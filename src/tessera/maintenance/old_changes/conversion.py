@@ -241,28 +241,52 @@ class Page:
         """Make the unfinished waiters of a change's tasks wait for its heir instead."""
         tx = self._tx
         replaced = [serial for serial, heir in self._heir_of.items() if heir.old.unlinked or heir.is_new]
-        links: list[Link] = tx.all("waiters_of", serials=json_text(replaced), states=1 << READY | 1 << WAITING)
-        waiters = tasks.numbered(tx, {link.waiter for link in links})
+        direct = self._waiters_of(replaced, READY, WAITING)
+        unfinished = [serial for serial in replaced if self._heir_of[serial].is_unfinished]
+        indirect = [link for link in self._behind_joins(unfinished) if link not in direct]
+        waiters = tasks.numbered(tx, {link.waiter for link in (*direct, *indirect)})
         durable = suspensions.of_tasks(tx, waiters)
-        linked = {(link.waiter, self._members[link.prerequisite].task_id) for link in links}
-        for link in links:
+        linked = {(link.waiter, self._members[link.prerequisite].task_id) for link in direct}
+        for link in (*direct, *indirect):
             waiter = waiters[link.waiter]
             heir = self._heir_of[link.prerequisite]
             old = self._members[link.prerequisite]
             has_recorded_it = link.is_child and waiter.serial in durable
             if old.task_id == heir.task_id or self._is_superseded(waiter) or has_recorded_it:
                 continue
-            is_new_link = (waiter.serial, heir.task_id) not in linked
-            linked.add((waiter.serial, heir.task_id))
-            if is_new_link:
+            if (waiter.serial, heir.task_id) not in linked:
+                linked.add((waiter.serial, heir.task_id))
                 self._link(waiter, heir, link, is_parent=old.parent == waiter.serial)
+                self._add_waits(waiter, link, int(heir.is_unfinished))
+            if link in indirect:
+                continue
+            self._add_waits(waiter, link, -int(old.state not in ENDED))
             if not link.is_child:
-                self._later("unlink_dependencies", links=json_text([(old.serial, waiter.serial)]))
-                self._plan.relatives(old.task_id).dependents -= 1
-                self._plan.relatives(waiter.task_id).dependencies -= 1
-                names = {"old": json_text(old.task_id), "new": json_text(heir.task_id)}
-                self._later("rename_dependency", serial=waiter.serial, **names)
-            self._add_waits(waiter, link, (is_new_link and heir.is_unfinished) - (old.state not in ENDED))
+                self._unlink(waiter, old, heir)
+
+    def _waiters_of(self, serials: list[int], *states: int) -> list[Link]:
+        mask = sum(1 << state for state in states)
+        return self._tx.all("waiters_of", serials=json_text(serials), states=mask) if serials else []
+
+    def _behind_joins(self, serials: list[int]) -> list[Link]:
+        """Find the tasks that wait for these through a join, which used to be done before they had landed."""
+        found = []
+        reached = [(serial, serial) for serial in serials]  # a task or a join of it, and that task
+        while reached:
+            done = self._waiters_of([each for each, _ in reached], DONE)
+            rows = tasks.numbered(self._tx, {link.waiter for link in done})
+            joins = [link for link in done if rows[link.waiter].kind == JOIN_KIND]
+            reached = [(link.waiter, task) for link in joins for each, task in reached if each == link.prerequisite]
+            for link in self._waiters_of([join for join, _ in reached], READY, WAITING):
+                found += [replace(link, prerequisite=task) for join, task in reached if join == link.prerequisite]
+        return found
+
+    def _unlink(self, waiter: TaskRow, old: TaskRow, heir: _Heir) -> None:
+        self._later("unlink_dependencies", links=json_text([(old.serial, waiter.serial)]))
+        self._plan.relatives(old.task_id).dependents -= 1
+        self._plan.relatives(waiter.task_id).dependencies -= 1
+        names = {"old": json_text(old.task_id), "new": json_text(heir.task_id)}
+        self._later("rename_dependency", serial=waiter.serial, **names)
 
     def _link(self, waiter: TaskRow, heir: _Heir, link: Link, *, is_parent: bool) -> None:
         can_move = heir.is_new or not heir.last.children  # the depth of its own children is fixed
