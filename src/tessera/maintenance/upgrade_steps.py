@@ -20,6 +20,7 @@ SUBJECT: Final = "upgrade"
 _DOUBTED_TASKS_MAX: Final = 10_000
 _FORMAT_OF_0_8: Final = 48  # also that of 0.7
 _FORMAT_OF_0_9: Final = 53
+_FORMAT_WITH_CHANGES: Final = 58
 _FORMAT_WITH_STEPS: Final = 26
 _FORMAT_WITH_DOUBTS: Final = 31
 _FORMAT_WITH_BUDGETS: Final = 35
@@ -72,6 +73,10 @@ class StoreFacts:
         """Run a counting statement on a store of 0.8 or earlier that has at least the format `since`."""
         return self.query(statement, {})[0].value if since <= self.format < _FORMAT_OF_0_9 else 0
 
+    def count_old_teams(self) -> int:
+        """Return the number of queues of coding agents, if the upgrade has yet to convert their changes."""
+        return self.query("count_old_teams", {})[0].value if self.format < _FORMAT_WITH_CHANGES else 0
+
     def count_doubted_tasks(self) -> int:
         """Return the number of tasks with doubts that have not been dismissed."""
         page: dict[str, object] = {"queues": None, "before": INTEGER_MAX, "limit": _DOUBTED_TASKS_MAX}
@@ -108,6 +113,16 @@ _STEPS: Final[tuple[Step[StoreFacts], ...]] = (
         lambda store: store.count_before_0_9("count_dollar_budgets_in_use", _FORMAT_WITH_BUDGETS),
         "2.5 million tokens without a price count as $1 (budgets with only dollars: {})",
         "for a model without a price, set `budget_tokens`, or pass --tokens to `tessera limits budget`",
+    ),
+    Step(
+        StoreFacts.count_old_teams,
+        "a coding task is done only once its work is delivered (queues of coding agents: {})",
+        "stop their teams first. In scripts, wait for the task's own id, and read `landed` in its result",
+    ),
+    Step(
+        StoreFacts.count_old_teams,
+        "an agent also reviews the changes of checklists, issues and workflows, which costs tokens",
+        "to opt out, set `by_default = false` under [review] in swarm.toml",
     ),
     Step(
         lambda store: store.is_outdated and f"{store.format}, and this version uses {store.current_format}",

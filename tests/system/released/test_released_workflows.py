@@ -225,7 +225,7 @@ def test_a_stopped_team_continues(released: Path) -> None:
         store.resume("asking", "allow")
         store.resume_queue("tasks.landing")
         run(*TESSERA, "up", "../tasks.md" if is_old else "tasks.md", "--drain", "--keep-settings")
-        assert store.counts().queues["tasks"].done == 4
+        assert [each.change.ending for each in store.code_changes().changes] == ["landed"] * 4
         assert store.results("cut-off")[0].output["branch"] == "tessera/cut-off/1"
         assert store.verify().findings == []
     files = run("git", "ls-tree", "--name-only", "main").split()

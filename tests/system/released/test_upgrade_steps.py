@@ -20,6 +20,7 @@ from tests.system.released.started.repository import STORE, Repository
 pytestmark = [pytest.mark.empty_database, pytest.mark.costly]
 
 BACK_UP, UPGRADE = "back it up", "tessera upgrade-store"
+OF_TEAMS = ["once its work is delivered", "reviews the changes of checklists"]
 OPEN_STORE = "import sys, tessera; store = tessera.open(sys.argv[1]); print(flush=True); input()"
 
 
@@ -144,7 +145,7 @@ def test_doubts_are_listed_until_they_are_dismissed(tmp_path):
 
 @pytest.mark.parametrize(
     ("released", "expected"),
-    [("0.8.0", [BACK_UP, UPGRADE, "unsafe values, and no agent starts"]), ("0.9.0", [BACK_UP, UPGRADE])],
+    [("0.8.0", [UPGRADE, "unsafe values, and no agent starts"]), ("0.9.0", [UPGRADE])],
     indirect=["released"],
 )
 def test_a_repository_of_tessera_up(released, expected, monkeypatch):
@@ -152,7 +153,7 @@ def test_a_repository_of_tessera_up(released, expected, monkeypatch):
     monkeypatch.chdir(released / "project")
     before = files_of(released)
 
-    assert_listed(steps("tessera.db"), *expected)
+    assert_listed(steps("tessera.db"), BACK_UP, *OF_TEAMS, *expected)
     assert files_of(released) == before
 
 
@@ -170,10 +171,10 @@ def test_a_team_has_steps_until_the_user_has_run_tessera_team(version, tmp_path)
 
     with repository.team():
         if version == "0.9.0":
-            assert_listed(listed(), BACK_UP, UPGRADE)
+            assert_listed(listed(), BACK_UP, *OF_TEAMS, UPGRADE)
             repository.run("upgrade-store")
         else:
             defaults = ["sandbox is on", "package hosts", "`gates` and `hooks`", "$20", "by_default"]
-            assert_listed(listed(), BACK_UP, UPGRADE, *defaults, "run `tessera team`")
+            assert_listed(listed(), BACK_UP, *OF_TEAMS, UPGRADE, *defaults, "run `tessera team`")
             repository.run("team", "--yes", "--no-sandbox")
         assert listed() == []

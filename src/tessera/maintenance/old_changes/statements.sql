@@ -11,6 +11,11 @@ where m.name in ('converting_after', 'converted_until')
     where q.name like '%.landing' and t.serial > m.value and t.parent is null and t.requeued_from is null))
   and not exists (select 1 from queues q where q.paused > 1 and q.name like '%.landing');
 
+-- name: count_old_teams
+-- row: Scalar
+-- Count the queues that have a merge queue. This also runs on older schemas.
+select count(*) as value from queues q cross join queues l on l.name = q.name || '.landing';
+
 -- name: conversion_cursor
 -- row: Scalar
 -- The serial after which the conversion of old changes continues. No row unless one is in progress.

@@ -34,7 +34,7 @@ def work_of(task_id):
 
 
 class OldTeam:
-    """The workers of 0.9. Each method leaves no other task claimable, unless it says so."""
+    """The workers of 0.9. A task can be started only while it is the first in its queue."""
 
     def __init__(self, store):
         self.store = store

@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.changes.names import DROPPED
 from tests.support.waiting import until
 from tests.system.released.fixtures import relocate, unpack
 from tests.system.released.started.repository import STORE, Repository
@@ -28,7 +27,11 @@ def test_a_stopped_team_finishes(archive, tmp_path):
         for task_id in filter(None, map(ids.get, ("asking", "picked", "branched"))):
             commit = repository.git("rev-parse", f"tessera/{task_id}/1").strip()
             repository.run("answer", task_id, "approve", "--commit", commit)
-        until(lambda: all(task.state == "done" or task.cancel_reason == DROPPED for task in store.tasks()))
+        until(lambda: not store.code_changes(unfinished=True).changes)
+
+        endings = {name: store.code_change(task_id).change.ending for name, task_id in ids.items()}
+        others = {"reading": "unchanged", "dropped": "dropped"}
+        assert endings == {name: others.get(name, "landed") for name in ids}
 
         files = repository.git("ls-tree", "--name-only", "main").split()
         if "picked" in ids:  # a known failure is agreed to, so nothing else was asked

@@ -35,7 +35,11 @@ def test_a_half_finished_team_finishes(tmp_path):
 
         run(*TESSERA, "up", "--drain", "--app", f"{HERE / 'workflow.py'}:app")
 
-        assert {task.state for task in store.tasks().tasks} == {"done"}
+        changes = store.code_changes(queue="tasks").changes
+        own = {each.change.change_id: each.change.ending for each in changes if not each.task.parent_id}
+        assert own == dict.fromkeys(("held", "first", "second", "dependent"), "landed")
+        assert store.task(workflow.task_id).state == "done"
+        assert store.verify().findings == []
         assert len(store.task(workflow.task_id).children) == 6, "no call was repeated"
     assert [(project / name).read_text() for name in ("copy", "two")] == ["both\n", "3\n"]
     assert not (project / "tests/test_old.py").exists()
