@@ -350,7 +350,12 @@ class _Import:
         if name not in self._existing:
             self._existing[name] = self._store.define_queue(**_chosen(settings, line.get("pinned")))
         team = name.removesuffix(LANDING_QUEUE_SUFFIX)
-        if self._has_old_teams and team != name and team in self._queues and not self._existing[team].coding_agents:
+        if (
+            self._has_old_teams
+            and team != name
+            and team in self._queues
+            and not self._existing[team].coding_agents
+        ):
             self._store.define_queue(team, coding_agents=True)  # those versions went by the merge queue
         existing_queue = asdict(self._existing[name])
         if differences := [

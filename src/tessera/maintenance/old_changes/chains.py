@@ -109,7 +109,9 @@ class Round:
         returned = self.returned
         if self.agent.output or not (returned and _is_resumed(self.agent)):
             return self.agent.output
-        return {"answer": returned.summary} | {name: getattr(returned, name) for name in Work.__struct_fields__}
+        return {"answer": returned.summary} | {
+            name: getattr(returned, name) for name in Work.__struct_fields__
+        }
 
     @property
     def outcome(self) -> stored.Outcome | None:

@@ -2,8 +2,8 @@
 
 The tasks of a change become one *lineage*, as if each were a retry of the one before. The queue then follows
 any of their ids, and keeps their notes, costs and transcripts together. Its newest task, the *heir*, gets the
-change's state and rounds. An agent's unfinished task is its own heir, so it keeps its lease, its checkpoint and
-its questions. Otherwise the heir is a new task in the user's queue, with the state that the chain had.
+change's state and rounds. An agent's unfinished task is its own heir, so it keeps its lease, checkpoint and
+questions. Otherwise the heir is a new task in the user's queue, with the state that the chain had.
 
 A task's *waiters* are its parent and its dependents, and its *serial* is its row number.
 """
@@ -84,7 +84,7 @@ class _Heir:
 
 
 def _team_queues(tx: Transaction) -> list[int]:
-    """Return the numbers of the queues of coding agents that have a merge queue, and of those merge queues."""
+    """Return the numbers of the coding queues that have a merge queue, and of those merge queues."""
     coding = reading.coding_queues(tx)
     numbers = {queue.name: queue.queue for queue in tx.all("all_queues") if queue.workspace_id is None}
     pairs = ((number, numbers.get(name + LANDING_QUEUE_SUFFIX)) for name, number in numbers.items())
@@ -151,7 +151,9 @@ class Page:
             if before.state == after.state:
                 tasks.save(tx, after)
             else:
-                tasks.move(tx, before, after, "held_back" if before.state == READY else "dependencies_met", None)
+                tasks.move(
+                    tx, before, after, "held_back" if before.state == READY else "dependencies_met", None
+                )
         for row in filter(self._is_superseded, self._members.values()):
             reason = _CONTINUED.format(self._heir_of[row.serial].task_id)
             tasks.move(tx, row, transitions.cancelled(row, tx.now, reason), "cancelled", None)
@@ -231,7 +233,7 @@ class Page:
             return
         self._later("inherit_inputs", rows=json_text([(heir.task_id, heir.last.serial)]))
         if heir.is_unfinished:
-            self._later("move_questions", task_id=heir.task_id, serial=heir.last.serial)
+            self._later("adopt_questions", task_id=heir.task_id, serial=heir.last.serial)
         if heir.first.row.budget:
             self._later("join_budget", task_id=heir.task_id, budget=heir.first.row.budget)
         if heir.old.task_state == DONE:
@@ -276,9 +278,13 @@ class Page:
             done = self._waiters_of([each for each, _ in reached], DONE)
             rows = tasks.numbered(self._tx, {link.waiter for link in done})
             joins = [link for link in done if rows[link.waiter].kind == JOIN_KIND]
-            reached = [(link.waiter, task) for link in joins for each, task in reached if each == link.prerequisite]
+            reached = [
+                (link.waiter, task) for link in joins for each, task in reached if each == link.prerequisite
+            ]
             for link in self._waiters_of([join for join, _ in reached], READY, WAITING):
-                found += [replace(link, prerequisite=task) for join, task in reached if join == link.prerequisite]
+                found += [
+                    replace(link, prerequisite=task) for join, task in reached if join == link.prerequisite
+                ]
         return found
 
     def _unlink(self, waiter: TaskRow, old: TaskRow, heir: _Heir) -> None:
@@ -335,7 +341,9 @@ def _round_rows(heir: _Heir) -> Iterator[RoundRow]:
             continue
         agent = each.agent
         has_left_landing = each.last in each.landings and (following or old.task_state == DONE)
-        output = {name: value for name, value in each.output.items() if name != "diff" or each is newest_output}
+        output = {
+            name: value for name, value in each.output.items() if name != "diff" or each is newest_output
+        }
         yield RoundRow(
             task_id=heir.task_id,
             number=change.round - len(old.rounds) + 1 + index,

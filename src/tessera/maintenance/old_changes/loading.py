@@ -50,7 +50,9 @@ class Chains:
             for member in members:  # grows while it is traversed
                 for follower in filter(None, map(self._by_id.get, chains.follower_ids(member))):
                     lineage = self._lineage(follower.row)
-                    if follower not in seen and self.converted.isdisjoint(each.row.task_id for each in lineage):
+                    if follower not in seen and self.converted.isdisjoint(
+                        each.row.task_id for each in lineage
+                    ):
                         members += lineage
                         seen.update(lineage)
             if members:
@@ -65,7 +67,9 @@ class Chains:
         tx = self._tx
         rows = {row.serial: row for row in given}
         self._lineages.load(rows)
-        rows |= tasks.numbered(tx, {each for serial in rows for each in self._lineages.serials(serial)} - {*rows})
+        rows |= tasks.numbered(
+            tx, {each for serial in rows for each in self._lineages.serials(serial)} - {*rows}
+        )
         serials = json_text(sorted(rows))
         inputs = briefs.each_intact(tx, list(rows.values()))
         titles = handover.stored_titles(tx, sorted(rows))
@@ -78,7 +82,9 @@ class Chains:
             result = results.get(serial)
             output = result and lenient.decode(result.output, dict)
             checkpoint = lenient.decode(checkpoints.get(serial), dict)
-            members.append(Member(row, titles[serial], brief or {}, output or {}, checkpoint, result and result.worker))
+            members.append(
+                Member(row, titles[serial], brief or {}, output or {}, checkpoint, result and result.worker)
+            )
         self._by_id |= {member.row.task_id: member for member in members}
         return members
 

@@ -47,7 +47,7 @@ where n.kind = 'issue_closed';
 -- Give the task that holds a converted change its labels and its depth.
 update tasks set labels = :labels, depth = :depth, revision = revision + 1 where task_id = :task_id;
 
--- name: move_questions
+-- name: adopt_questions
 -- Move the questions of the task `serial` to another task, which keeps their ids valid.
 update questions set (serial, queue) = (select t.serial, t.queue from tasks t where t.task_id = :task_id)
 where serial = :serial;

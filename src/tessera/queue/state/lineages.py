@@ -159,7 +159,9 @@ def successors(
             replacements[serial] = later.task_id
         elif state == DONE and lineages.is_superseded(serial):
             current = lineages.current(serial)
-            replacements[serial] = next(each.task_id for each in lineages.members(serial) if each.serial == current)
+            replacements[serial] = next(
+                each.task_id for each in lineages.members(serial) if each.serial == current
+            )
     return replacements
 
 

@@ -70,7 +70,13 @@ def delegate(repository, lead, store):
         steps = f"sh cp {name} needs-{name}", "await go"
         ids[f"needs-{name}"] = lead.change(*steps, title=f"needs-{name}", needs=[ids[name]])
     for name in ("following", "redoing"):
-        redo(name, *writes(f"{name}-2"), f"sh touch $SCRIPTED_SESSIONS/{name}", "await go", *writes(f"{name}-3"))
+        redo(
+            name,
+            *writes(f"{name}-2"),
+            f"sh touch $SCRIPTED_SESSIONS/{name}",
+            "await go",
+            *writes(f"{name}-3"),
+        )
         until((repository.path.parent / "sessions" / name).exists, 120)
     return ids
 

@@ -30,7 +30,11 @@ def upgraded(url):
 
 
 def work_of(task_id):
-    return {"branch": f"tessera/{task_id}/1", "commit": task_id.encode().hex()[:40], "base": BASE}
+    return {
+        "branch": f"tessera/{task_id}/1",
+        "commit": task_id.encode().hex().ljust(40, "0")[:40],
+        "base": BASE,
+    }
 
 
 class OldTeam:
@@ -44,7 +48,9 @@ class OldTeam:
 
     def add(self, task_id, brief=None, **fields):
         """Add a task, and start it."""
-        self.store.enqueue(QUEUE, "task", brief or {"text": task_id}, task_id=task_id, **fields)
+        self.store.enqueue(
+            queue=QUEUE, kind="task", brief=brief or {"text": task_id}, task_id=task_id, **fields
+        )
         return self.start(task_id)
 
     def start(self, task_id):
@@ -60,17 +66,23 @@ class OldTeam:
         self.store.heartbeat(task_id, self.token(task_id), checkpoint=checkpoint)
 
     def submit(self, task_id, output):
-        self.store.submit(task_id, self.token(task_id), output=output)
+        self.store.submit(task_id, self.token(task_id), output, task_id)
 
     def fail(self, task_id):
-        self.store.submit(task_id, self.token(task_id), ok=False, error="it broke")
+        self.store.submit(task_id, self.token(task_id), None, task_id, ok=False, error="it broke")
 
     def park(self, task_id, question, **fields):
         self.store.park(task_id, self.token(task_id), question, **fields)
 
     def enqueue_landing(self, task_id, prefix="land", **brief):
         landing = f"{prefix}:{task_id}"
-        self.store.enqueue(LANDINGS, "land", {"task": task_id, **brief}, task_id=landing, depends_on=[task_id])
+        self.store.enqueue(
+            queue=LANDINGS,
+            kind="land",
+            brief={"task": task_id, **brief},
+            task_id=landing,
+            depends_on=[task_id],
+        )
         return landing
 
     def finish(self, task_id):
@@ -83,7 +95,7 @@ class OldTeam:
     def land(self, landing):
         self.submit(landing, {"landed": LANDED, "into": "main", "branch": "b"})
 
-    def next_round(self, first, causes, **returned):
+    def next_round(self, first, causes, /, **returned):
         """Add a round, and start it."""
         returned = work_of(first) | {"why": "Fix it", "times": len(causes), "task": first} | returned
         brief = {"text": first, "not_landed": {"causes": causes} | returned}

@@ -44,7 +44,7 @@ def test_each_change_is_listed_once(ids, source, tmp_path):
         tessera.restore(tmp_path / "project" / STORE, path)
     with tessera.open(path) as store:
         if source == "export":
-            store.import_(map(json.loads, (tmp_path / "export.jsonl").read_text().splitlines()))
+            store.import_lines(map(json.loads, (tmp_path / "export.jsonl").read_text().splitlines()))
 
         changes = {each.change.change_id: each for each in store.code_changes().changes}
         states = {name: (changes[each].task.state, changes[each].change.ending) for name, each in ids.items()}
@@ -68,7 +68,9 @@ def test_the_team_finishes(ids, tmp_path):
         def approve_until_finished():
             for question in store.questions(open=True).questions:
                 if question.purpose == "review":
-                    repository.run("answer", question.question_id, "approve", "--commit", question.subject["commit"])
+                    repository.run(
+                        "answer", question.question_id, "approve", "--commit", question.subject["commit"]
+                    )
             return not store.code_changes(unfinished=True).changes
 
         until(approve_until_finished)

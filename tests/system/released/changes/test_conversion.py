@@ -77,7 +77,9 @@ def report(store, lease, event, **fields):
 
 def summary(store):
     changes = store.code_changes(queue=QUEUE).changes
-    return {each.change.change_id: (each.task.state, each.change.phase, each.change.ending) for each in changes}
+    return {
+        each.change.change_id: (each.task.state, each.change.phase, each.change.ending) for each in changes
+    }
 
 
 def add_every_state(old):
@@ -100,7 +102,9 @@ def add_every_state(old):
     old.send_back(old.finish(old.add("repairing")), "repairing")
     old.park(old.send_back(old.finish(old.add("taken")), "taken", "take-over"), "Taken over")
     old.add("working")
-    store.enqueue(QUEUE, "task", {"text": "Later"}, task_id="needing", needs=["landing", "landed"])
+    store.enqueue(
+        queue=QUEUE, kind="task", brief={"text": "Later"}, task_id="needing", needs=["landing", "landed"]
+    )
     return {
         "landed": ("done", "landing", "landed"),
         "accepted": ("done", "landing", "unchanged"),
@@ -142,13 +146,13 @@ def test_each_chain_is_one_change_and_its_ended_tasks_are_unchanged(url):
         expected = add_every_state(OldTeam(store))
         before = ended_tasks(store)
         old_ids = [task.task_id for task in store.tasks().tasks]
-        events = store.events(limit=1_000).events
+        events = store.events(limit=1_000)
 
     with upgraded(url) as store:
         assert summary(store) == expected
         assert len(store.code_changes().changes) == len(expected)
         assert ended_tasks(store, before) == before
-        assert store.events(limit=1_000).events[: len(events)] == events
+        assert store.events(limit=1_000)[: len(events)] == events
         for task_id in old_ids:
             found = store.code_change(task_id)
             assert found.change.change_id == task_id.rpartition(":")[2]
@@ -161,14 +165,14 @@ def test_each_chain_is_one_change_and_its_ended_tasks_are_unchanged(url):
 
 
 def test_an_old_export_is_converted_and_a_new_one_is_not(old, tmp_path):
-    expected = add_every_state(old) | {name: ("ready", "working", None) for name in ("working", "repairing")}
+    expected = add_every_state(old) | dict.fromkeys(("working", "repairing"), ("ready", "working", None))
     header, *lines = old.store.export()
     lines = [{name: value for name, value in line.items() if name != "coding_agents"} for line in lines]
 
     with tessera.open(tmp_path / "first.db") as first, tessera.open(tmp_path / "second.db") as second:
-        first.import_([header | {"format": 8}, *lines])
-        assert first.import_([header | {"format": 8}, *lines]).imported == 0
-        second.import_(first.export())
+        first.import_lines([header | {"format": 8}, *lines])
+        assert first.import_lines([header | {"format": 8}, *lines]).imported == 0
+        second.import_lines(first.export())
 
         assert summary(first) == summary(second) == expected
         assert second.tasks().tasks == first.tasks().tasks
@@ -188,13 +192,24 @@ def test_a_landed_change_has_its_rounds_and_its_result(old, upgrade, path):
 
     found = store.code_change("land:again1:c")
     first, second = decoded(found.rounds)
-    assert (found.title, found.task.labels, decoded(found.task.brief)) == ("Fix", {"area": "web"}, {"text": "c"})
+    assert (found.title, found.task.labels, decoded(found.task.brief)) == (
+        "Fix",
+        {"area": "web"},
+        {"text": "c"},
+    )
     assert found.task_ids[:4] == ["c", "land:c", "again1:c", "land:again1:c"]
-    assert (found.change.round, found.change.commit, found.change.returned.causes) == (1, LANDED, ("reviewer",))
+    assert (found.change.round, found.change.commit, found.change.returned.causes) == (
+        1,
+        LANDED,
+        ("reviewer",),
+    )
     assert (first["why"], first["landing"], first["agent"]["session"]) == ("Fix it", {"verdict": 1}, "c")
     assert ("diff" in first["output"], "diff" in second["output"]) == (False, True)
     assert {"answer": "Did again1:c", "landed": LANDED}.items() <= store.result("c", 0).items()
-    codes = [CliRunner().invoke(main, ["tasks", "wait", each, "--store", path]).exit_code for each in ("c", "never")]
+    codes = [
+        CliRunner().invoke(main, ["tasks", "wait", each, "--store", path]).exit_code
+        for each in ("c", "never")
+    ]
     assert codes == [0, 1]
 
 
@@ -210,14 +225,17 @@ def test_a_landing_keeps_its_question_its_answers_and_its_checkpoint(old, upgrad
 
     task_id = store.code_change("c").task.task_id
     assert [task.task_id for task in store.sent_tasks("lead").tasks] == [task_id]
-    with pytest.raises(tessera.InvalidRequest):
+    with pytest.raises(tessera.errors.InvalidRequest):
         store.answer(question.question_id, "perhaps")
     store.answer(question.question_id, "yes")
     assert store.claim(QUEUE, "agent") is None
     lease = claim_landing(store)
     handover = store.handover(task_id)
     assert [each.input for each in lease.inputs] == ["allow", "yes"]
-    assert [(each.task_id, each.answer) for each in handover.questions] == [(task_id, "allow"), (task_id, "yes")]
+    assert [(each.task_id, each.answer) for each in handover.questions] == [
+        (task_id, "allow"),
+        (task_id, "yes"),
+    ]
     assert (handover.checkpoint["advance"]["commit"], lease.dependencies) == ("b", [])
 
     report(store, lease, SentBack("Conflict"))
@@ -226,7 +244,7 @@ def test_a_landing_keeps_its_question_its_answers_and_its_checkpoint(old, upgrad
 
 
 def test_an_agent_keeps_its_task_and_its_lease(old, upgrade):
-    again = old.send_back(old.finish(old.add("c", sender="lead")), "c", times=1)
+    again = old.send_back(old.finish(old.add("c", sender="lead")), "c")
     old.save(again, {"session": "s"})
 
     store = upgrade()
@@ -244,7 +262,7 @@ def test_waiters_wait_for_the_delivery(old, upgrade, is_repaired):
     old.add("parent")
     store.split("parent", old.token("parent"), [{"kind": "task", "brief": {}, "task_id": "c"}])
     old.start("c")
-    store.enqueue(QUEUE, "tessera.join", {}, task_id="join", depends_on=["c"], priority=9)
+    store.enqueue(queue=QUEUE, kind="tessera.join", brief={}, task_id="join", depends_on=["c"], priority=9)
     landing = old.finish("c")
     old.submit(old.start("join"), {"unlanded": ["c"]})
     if is_repaired:
@@ -252,14 +270,16 @@ def test_waiters_wait_for_the_delivery(old, upgrade, is_repaired):
         again = old.send_back(landing, "c")
         store.release("parent", old.token("parent"))
     for task_id, needed in (("direct", "c"), ("joined", "join")):
-        store.enqueue(QUEUE, "task", {}, task_id=task_id, depends_on=[needed])
+        store.enqueue(queue=QUEUE, kind="task", brief={}, task_id=task_id, depends_on=[needed])
 
     store = upgrade()
 
-    store.enqueue(QUEUE, "task", {}, task_id="later", needs=["c"])
+    store.enqueue(queue=QUEUE, kind="task", brief={}, task_id="later", needs=["c"])
     assert store.claim(QUEUE, "agent") is None
     if is_repaired:
-        store.advance_code_change(again, Submitted(None, lands=True), fencing_token=old.token(again), output={})
+        store.advance_code_change(
+            again, Submitted(None, lands=True), fencing_token=old.token(again), output={}
+        )
     report(store, claim_landing(store), MERGED)
     leases = {lease.task_id: lease for lease in store.claim_batch(QUEUE, "agent", 9)}
     assert leases.keys() == {"parent", "direct", "joined", "later"}
@@ -310,7 +330,7 @@ def test_a_reopened_pull_request_goes_on_landing(old, upgrade):
 
 
 def test_the_shapes_of_early_releases(old, upgrade):
-    """They counted rounds without causes, and gave a retried landing no dependency."""
+    """They counted rounds without causes. Both a round and a landing can have retries."""
     landing = old.finish(old.add("c"))
     old.fail(landing)
     retry = old.start(old.store.requeue(landing))
@@ -370,11 +390,11 @@ def upgraded_in_steps(path):
 
         def crash_point(name, writes=writes):
             if name == "migrate.written" and next(writes, None) is None:
-                raise tessera.Unavailable("the power has failed", definite=True)
+                raise tessera.errors.Unavailable("the power has failed", definite=True)
 
         try:
             return tessera.open(path, runtime=with_fields(real_runtime(), crash_point=crash_point))
-        except tessera.Unavailable:
+        except tessera.errors.Unavailable:
             continue
     raise AssertionError("the conversion makes no progress")
 
@@ -393,7 +413,7 @@ def test_a_service_converts_its_store(old, path):
 def test_a_store_without_teams_is_left_alone(path):
     with tessera.open(path) as store:
         store.define_queue("flights")
-        store.enqueue("flights", "land", {}, task_id="land:1")
+        store.enqueue(queue="flights", kind="land", brief={}, task_id="land:1")
         before = store.tasks().tasks, list(store.queues())
 
     with upgraded(path) as store:
