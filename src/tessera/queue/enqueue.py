@@ -36,7 +36,7 @@ from tessera.queue.models import (
 )
 from tessera.queue.parking import blocked_tasks
 from tessera.queue.rows import KeyHolder, NamedTask, QueueRow
-from tessera.queue.state import briefs, new_tasks, removed_tasks, tasks, titles
+from tessera.queue.state import briefs, lineages, new_tasks, removed_tasks, tasks, titles
 from tessera.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
@@ -118,11 +118,9 @@ class _BatchState:
         # The id of a removed task stays reserved, so that its work does not run twice.
         self.removed = removed_tasks.named(tx, named - self.tasks.keys()) if named else {}
         # A dependency on a requeued task refers to its successor instead.
-        failed = [task for task in self.tasks.values() if task.state in FAILED]
-        self.replaced = tasks.replacements(tx, failed) if failed else {}
-        needed = (
-            (self.dependency(task_id) for spec in specs for task_id in spec.needs or ()) if failed else ()
-        )
+        ended = [task for task in self.tasks.values() if lineages.may_be_replaced(tx, task)]
+        self.replaced = tasks.replacements(tx, ended) if ended else {}
+        needed = (self.dependency(task_id) for spec in specs for task_id in spec.needs or ()) if ended else ()
         self.failed = {task.serial: task.state for task in needed if task and task.state in FAILED}
         self.holders = new_tasks.key_holders(tx, unique) if unique else {}
         self.added: dict[tuple[int, str], NewTask] = {}  # by queue and unique key

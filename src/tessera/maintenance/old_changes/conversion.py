@@ -97,7 +97,8 @@ def _heirs(loaded: Chains) -> Iterator[list[_Heir]]:
         task_ids = {member.row.task_id for member in members}
         heirs = []
         for old in chains.changes_in(members) if members[0].row.kind != JOIN_KIND else ():
-            if not old.unlinked and (task_ids & loaded.converted or not _needs_state(old)):
+            was_converted = task_ids & loaded.converted or any(each.landings for each in old.rounds)
+            if not old.unlinked and (was_converted or not _needs_state(old)):
                 continue
             task_id = old.rounds[-1].last.row.task_id
             if not old.continues_in_place:

@@ -9,6 +9,7 @@ from tessera.access.grants import OWNER
 from tessera.changes.change import Ending
 from tessera.core.canonical_json import json_text
 from tessera.core.documents import lenient
+from tessera.core.names import LANDING_KIND
 from tessera.core.states import DONE
 from tessera.maintenance.old_changes import chains
 from tessera.maintenance.old_changes.chains import Member
@@ -48,15 +49,19 @@ class Chains:
             members = [member for member in self._lineage(first) if member not in seen]
             seen.update(members)
             for member in members:  # grows while it is traversed
-                for follower in filter(None, map(self._by_id.get, chains.follower_ids(member))):
-                    lineage = self._lineage(follower.row)
-                    if follower not in seen and self.converted.isdisjoint(
-                        each.row.task_id for each in lineage
-                    ):
-                        members += lineage
-                        seen.update(lineage)
+                for name in chains.follower_ids(member):
+                    members += [each for each in self._followers(name) if each not in seen]
+                    seen.update(members)
             if members:
                 yield sorted(members, key=lambda member: member.row.serial)
+
+    def _followers(self, task_id: str) -> list[Member]:
+        """Return a landing or a further round with its retries, unless it is already a change of its own."""
+        follower = self._by_id.get(task_id)
+        if follower is None or not (follower.row.kind == LANDING_KIND or follower.returned):
+            return []
+        lineage = self._lineage(follower.row)
+        return lineage if self.converted.isdisjoint(each.row.task_id for each in lineage) else []
 
     def _lineage(self, row: TaskRow) -> list[Member]:
         task_ids = [member.task_id for member in self._lineages.members(row.serial)] or [row.task_id]

@@ -22,6 +22,7 @@ from typing import Final, TypeVar
 from tessera.core.canonical_json import json_text
 from tessera.core.states import CANCELLED, DONE, ENDED, FAILED
 from tessera.queue.rows import ListedTask, Member, NamedTask, OutcomeRow, TaskRow
+from tessera.queue.state import queue_settings
 from tessera.storage.port import Transaction
 
 _DUPLICATE_PREFIX: Final = "a duplicate of task "
@@ -163,6 +164,13 @@ def successors(
                 each.task_id for each in lineages.members(serial) if each.serial == current
             )
     return replacements
+
+
+def may_be_replaced(tx: Transaction, task: NamedTask) -> bool:
+    """Return False if a task certainly has no successor. That of a done task can only be a change's."""
+    if task.state == DONE:
+        return task.queue in queue_settings.queues_with(tx, "coding_agents")
+    return task.state in FAILED
 
 
 def surviving(tx: Transaction, task: TaskRow) -> TaskRow:

@@ -1,8 +1,8 @@
 """Each chain of tasks that 0.9 or an earlier version has stored becomes one change."""
 
+import os
 import subprocess
 import sys
-from dataclasses import replace as with_fields
 
 import msgspec
 import pytest
@@ -15,8 +15,6 @@ from tessera.changes.stored import Landed
 from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.cli.main import main
 from tessera.core.errors import StaleLease
-from tessera.core.runtime import real_runtime
-from tessera.maintenance.old_changes import conversion
 from tests.system.released.changes.old_team import (
     LANDED,
     LANDINGS,
@@ -27,6 +25,12 @@ from tests.system.released.changes.old_team import (
     work_of,
 )
 
+OPEN_IN_SMALL_STEPS = """
+import sys, tessera
+from tessera.maintenance.old_changes import conversion
+conversion.TASKS_PER_PAGE = 2
+tessera.open(sys.argv[1])
+"""
 MERGED = Merged(Landed(LANDED, "main", "b"))
 REVIEW = {"purpose": "review", "subject": {"commit": "abcd"}, "input_schema": {"enum": ["yes"]}}
 
@@ -374,31 +378,23 @@ def test_a_running_team_of_0_9_lands_nothing_twice_and_loses_nothing(old, upgrad
         assert store.claim(LANDINGS, "old-worker") is None
 
 
-def test_an_interrupted_conversion_continues(old, path, monkeypatch):
+@pytest.mark.costly
+def test_a_killed_conversion_continues(old, path):
     expected = add_every_state(old)
-    monkeypatch.setattr(conversion, "TASKS_PER_PAGE", 2)
     execute(path, "delete from migrations where version >= 58")
-    with upgraded_in_steps(path) as store:
+    command = [sys.executable, "-c", OPEN_IN_SMALL_STEPS, path]
+
+    killed = subprocess.run(command, env=os.environ | {"TESSERA_CRASH_AT": "migrate.written:5"}, check=False)
+
+    assert killed.returncode != 0
+    assert summary(old.store)["landed"] == expected["landed"]
+    assert summary(old.store) != expected
+    with tessera.open(path) as store:
         assert summary(store) == expected
         assert_sound(store)
 
 
-def upgraded_in_steps(path):
-    """Open a store again and again, with a failure in the third transaction that writes."""
-    for _ in range(100):
-        writes = iter(range(2))
-
-        def crash_point(name, writes=writes):
-            if name == "migrate.written" and next(writes, None) is None:
-                raise tessera.errors.Unavailable("the power has failed", definite=True)
-
-        try:
-            return tessera.open(path, runtime=with_fields(real_runtime(), crash_point=crash_point))
-        except tessera.errors.Unavailable:
-            continue
-    raise AssertionError("the conversion makes no progress")
-
-
+@pytest.mark.costly
 def test_a_service_converts_its_store(old, path):
     expected = add_every_state(old)
     execute(path, "delete from migrations where version >= 58")
