@@ -1,4 +1,4 @@
--- Version 57 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
+-- Version 58 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
 -- Times are integer microseconds since the Unix epoch. States, effects, wait reasons and event types are
 -- indexes into the tuples in states.py and names.py. A task's `serial` is internal, unlike its `task_id`.
 

@@ -1,4 +1,4 @@
--- Version 57 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
+-- Version 58 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
 -- Tables and columns match `schema.sql`, which explains more of them, except where noted.
 -- There are no foreign keys: operations check references, and `tessera verify` audits them.
 
