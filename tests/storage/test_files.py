@@ -65,13 +65,14 @@ def test_a_schema_without_its_version_is_rejected(tmp_path: Path) -> None:
 
 
 # The only tables that a migration may update, each with an upgrade test of its own: 20, 33 and 53 fill
-# a column, 23 adds derived marks for locks, and 36 marks received messages.
+# a column, 23 adds derived marks for locks, 36 marks received messages, and 58 adds a setting.
 UPDATED = {
     20: {"jobs"},
     23: {"queues", "tasks", "task_groups"},
     33: {"questions"},
     36: {"task_messages"},
     53: {"questions"},
+    58: {"queue_settings"},
 }
 
 
