@@ -67,7 +67,7 @@ def test_a_change_from_the_shell_is_reviewed_and_lands_in_the_branch_that_is_che
     project.run("tasks", "wait", task_id)
     assert (project.files("main"), project.files("feature")) == (["README"], ["README", "a"])
     assert "reviewer agent." in team.lead().call("status", task_id=task_id)
-    assert [task.task_id for job in project.store.team_jobs().jobs for task in job.tasks] == [task_id]
+    assert [task.task_id for job in project.store.team_jobs(task_id).jobs for task in job.tasks] == [task_id]
 
 
 def test_nothing_starts_after_down_or_without_consent(team, project):
