@@ -39,8 +39,8 @@ def test_a_typed_change_ends_in_a_reviewed_commit(team, browser):
         type_in("Add a\n> write a a")
         page.get_by_role("button", name="Add to the queue").click()
         until(lambda: project.holds("main:a"), 120)
-        assert "Add a" in (team.sessions / "reviews").read_text()
-        assert "Reviewed-by:" in project.git("log", "--format=%B", "main")
+        assert "Review: Add a" in (team.sessions / "reviews").read_text()
+        assert "approved by sh, reviewer agent: Add a" in team.records.log.read_text()
 
         type_in("Add b\n> write b b")
         page.get_by_label("Branch", exact=True).fill("feature")
