@@ -258,7 +258,7 @@ def test_landed_work_is_taken_over_as_a_follow_up(project, workers):
     output = invoke(project, "take-over", "a")
     follow_up = project.store.code_change("a").change.followed_by
     assert f"tessera take-over {follow_up} --done" in output
-    project.git("switch", f"tessera-takeover/{follow_up}-1")
+    project.git("switch", BRANCH)
     project.commit("two", "")
     project.git("switch", "main")
     invoke(project, "take-over", "a", "--done")

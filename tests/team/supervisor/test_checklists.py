@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tessera.changes.reviews.verdicts import review_in
 from tests.support.team.project import AGENT
 
 pytestmark = pytest.mark.costly
@@ -20,7 +21,7 @@ def test_a_checklists_change_gets_the_default_review(project, cli, tmp_path, by_
     assert ("review: every change" in output) == by_default
     assert project.holds("main:a")
     (found,) = project.store.code_changes(queue="fixes").changes
-    assert ("reviewer agent" in cli.run("logs", found.change.change_id)) == by_default
+    assert bool((review := review_in(found.checkpoint)) and review.approvers) == by_default
 
 
 def test_items_wait_unclaimed_and_form_one_job(project, cli, tmp_path):

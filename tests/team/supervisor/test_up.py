@@ -480,7 +480,7 @@ def test_work_and_land_take_settings_from_a_file(project: Project, cli: InProces
     project.task("a")
     common = ("fixes", "--worker", "w", "--config", "swarm.toml", "--once")
     command = ("sh", "-c", "echo $WORD $TESSERA_MODEL > a.txt")
-    assert "done: a (code" in cli.run(
+    assert "handed on: a (code" in cli.run(
         "work", *common, "--model", "small", "--land", "--worktree", "--", *command
     )
     assert "done: a (code" in cli.run("land", *common, "--check", 'test "$WORD" = hello')

@@ -56,7 +56,7 @@ def test_a_step_waits_without_a_worker_for_an_approval_of_its_need(team, project
 
     asked = project.store.questions(open=True).questions[0]
     assert team.supervisor()
-    verdict = {"decision": "approve", "commit": project.outputs(first)[0]["commit"]}
+    verdict = {"decision": "approve", "commit": project.store.code_change(first).change.commit}
     project.store.answer(asked.question_id, verdict)
 
     until(lambda: project.holds("main:b"))
@@ -162,7 +162,7 @@ def test_work_continues_when_git_removes_the_settings(team, project, command):
     (team.sessions / "go").touch()
 
     assert "It passed the check `exit 0`" in lead.result(task_id)
-    assert project.store.task(task_id).attempts == 1
+    assert project.store.task(task_id).attempts == 2  # by its agent, and by the merge worker
 
 
 def test_a_forge_that_the_user_has_not_agreed_to_runs_no_command(team, project, origin):
