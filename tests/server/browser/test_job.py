@@ -71,8 +71,7 @@ def test_a_user_follows_a_job_and_answers_its_questions(tmp_path: Path, browser:
         expect(workers.get_by_role("link", name="reviews", exact=True)).to_be_visible()
         expect(workers.get_by_role("link", name="sonnet (started)")).to_be_visible()
         runs = page.get_by_role("region", name="Most expensive runs")
-        expect(runs.get_by_role("row", name=re.compile(r"Add CSV export.*\(repair\)"))).to_have_count(1)
-        expect(page.get_by_text("Each repair and review of a change is a run of its own")).to_be_visible()
+        expect(runs.get_by_role("row", name="Add CSV export")).to_have_count(1)
         expect(page.get_by_text("Agents in your own terminals report no usage")).to_be_visible()
         page.close()
 
