@@ -8,6 +8,9 @@ import pytest
 from tessera.changes.git_history import landed, reflog
 from tessera.changes.git_history.reader import Reader, reader_near
 from tessera.changes.stored import UNCOMMITTED, Landed
+from tessera.core.runtime import real_runtime
+from tessera.repository.git import state_directory
+from tessera.repository.git.checkout import Checkout
 from tests.support.git_repositories import git, new_repository
 
 CASES = {
@@ -60,10 +63,11 @@ def test_a_store_inside_a_repository_leads_to_it_from_any_directory(tmp_path, mo
     ],
 )
 def test_uncommitted_work_is_present_unless_its_files_are_as_before(
-    tmp_path, text, is_committed, in_files, in_branch
+    tmp_path, monkeypatch, text, is_committed, in_files, in_branch
 ):
     root = new_repository(tmp_path / "project")
-    clone = Reader(root / ".git" / "tessera" / "git")
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    clone = Reader(state_directory.ensure(Checkout(root), real_runtime()) / "git")
 
     def commit(directory, content):
         (directory / "a b").write_text(content)

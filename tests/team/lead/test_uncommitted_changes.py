@@ -80,6 +80,8 @@ def test_the_agent_finishes_a_stub_and_one_command_undoes_that(lead, project):
 @pytest.mark.costly
 @pytest.mark.parametrize("command", ["merge", "rebase"])
 def test_the_users_conflict_is_resolved_or_refused_before_an_agent_runs(lead, project, command):
+    project.git("commit", "--quiet", "--all", "-m", "Finish the edits")  # git merges only in a clean checkout
+    project.user.record()
     project.git("switch", "--quiet", "-c", "other")
     project.commit("notes", "theirs")
     project.git("switch", "--quiet", "main")

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.changes.git_history.reader import HEADS, OBJECT_ID, Reader, Unreadable
-from tessera.core.locations.repository_store import STATE
+from tessera.core.locations.private_state import clones_of
 
 SEARCHED_COMMITS_MAX: Final = 1_000  # for the user's commit on which the files were based
 COMPARED_FILES_MAX: Final = 200  # of a larger change, only the first ones are compared
@@ -29,18 +29,22 @@ def is_absent(git: Reader, commit: str, branch: str, *, in_files: bool) -> bool:
     """
     if not OBJECT_ID.fullmatch(commit):
         return False
-    with suppress(Unreadable, OSError):  # git may have collected the commit
-        clone = Reader(git.common_dir / STATE / "git")
-        paths = clone.fields("diff-tree", "-r", "-z", "--name-only", "--no-renames", f"{commit}^", commit)
-        paths = paths[:COMPARED_FILES_MAX]
-        current = _in_files(git, branch, paths) if in_files else _in_commit(git, HEADS + branch, paths)
-        if current is None or not paths:
-            return False
-        applied = _in_commit(clone, commit, paths)
-        starts = (f"{commit}^", *_committed_base(git, clone, commit, branch))
-        earlier = [_in_commit(clone, start, paths) for start in starts]
-        return all(_is_undone(path, current, applied, earlier) for path in paths)
+    for clone in clones_of(git.git_dir, git.common_dir):
+        with suppress(Unreadable, OSError):  # it is another checkout's clone, or git has collected the commit
+            return _is_absent(git, Reader(clone), commit, branch, in_files=in_files)
     return False
+
+
+def _is_absent(git: Reader, clone: Reader, commit: str, branch: str, *, in_files: bool) -> bool:
+    paths = clone.fields("diff-tree", "-r", "-z", "--name-only", "--no-renames", f"{commit}^", commit)
+    paths = paths[:COMPARED_FILES_MAX]
+    current = _in_files(git, branch, paths) if in_files else _in_commit(git, HEADS + branch, paths)
+    if current is None or not paths:
+        return False
+    applied = _in_commit(clone, commit, paths)
+    starts = (f"{commit}^", *_committed_base(git, clone, commit, branch))
+    earlier = [_in_commit(clone, start, paths) for start in starts]
+    return all(_is_undone(path, current, applied, earlier) for path in paths)
 
 
 def _is_undone(path: str, current: _Versions, applied: _Versions, earlier: list[_Versions]) -> bool:

@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.repository.git.state_directory import state_home
+from tessera.core.locations.private_state import state_home
 
 _FAILURES: Final = (OSError, RuntimeError)  # the latter if the user has no home directory
 

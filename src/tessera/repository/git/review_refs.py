@@ -9,7 +9,7 @@ from typing import Final
 
 from tessera.changes.git_history.reader import Reader
 from tessera.changes.git_history.whole_diffs import REVIEW_REFS
-from tessera.repository.git import state_directory
+from tessera.core.locations.private_state import clones_of
 from tessera.repository.git.command import Git
 
 KEPT_MAX: Final = 200
@@ -26,6 +26,4 @@ def repositories_of(git: Reader | None) -> list[Reader]:
     """Return the private clones of all of a repository's checkouts, followed by the repository itself."""
     if git is None:
         return []
-    checkouts = dict.fromkeys([git.git_dir, git.common_dir, *git.common_dir.glob("worktrees/*")])
-    states = filter(None, map(state_directory.of_git_dir, checkouts))
-    return [*(Reader(state / "git") for state in states), git]
+    return [*map(Reader, clones_of(git.git_dir, git.common_dir)), git]

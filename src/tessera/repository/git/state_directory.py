@@ -10,7 +10,6 @@ directory.
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import stat
 from contextlib import suppress
@@ -19,24 +18,16 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.locations.git_layout import OWNER_FILE, REPOSITORIES, VISIBLE_HOME, is_checkout
+from tessera.core.locations.private_state import POINTER, UNSAFE, of_git_dir, read_text, state_home
 from tessera.core.runtime import Runtime
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.repository.git.checkout import Checkout
 
 SANDBOX_FILE: Final = "sandbox.json"  # in the state directory; exists while the sandbox is on
-_POINTER: Final = "tessera/state"  # in the checkout's git directory
 _CONFIRMED: Final = "tessera/settings-confirmed"  # exists there, except after version 0.8 or earlier
 _GIT_CRYPT_DECLINED: Final = "tessera/git-crypt-declined"  # exists there if agents are not to get the key
 KEEPS_WORKTREES: Final = "keep-worktrees"  # a file in a state directory that must be self-contained
-_UNSAFE: Final = re.compile(r"[^A-Za-z0-9_-]+")
-
-
-def state_home() -> Path:
-    """Return Tessera's directory in `$XDG_STATE_HOME`, by default `~/.local/state/tessera`."""
-    configured = os.environ.get("XDG_STATE_HOME", "")
-    home = Path(configured) if os.path.isabs(configured) else Path.home() / ".local" / "state"
-    return home.resolve() / "tessera"
 
 
 def visible_part(path: Path) -> Path:
@@ -85,17 +76,6 @@ def find(checkout: Checkout) -> Path | None:
     return of_git_dir(checkout.git_dir)
 
 
-def of_git_dir(git_dir: Path) -> Path | None:
-    """Return the state directory of the checkout with this git directory, or None if it has none yet."""
-    name = _read(git_dir / _POINTER)
-    if not name or _UNSAFE.search(name):
-        return None
-    directory = state_home() / REPOSITORIES / name
-    owner = Path(_read(directory / OWNER_FILE) or git_dir)
-    is_copy = owner != git_dir and _read(owner / _POINTER) == name
-    return directory if directory.is_dir() and not is_copy else None
-
-
 def areas(state: Path | None) -> list[Path]:
     """Return the directories that may hold a checkout's worktrees, given its state directory, if any.
 
@@ -106,7 +86,7 @@ def areas(state: Path | None) -> list[Path]:
 
 def was_used(checkout: Checkout) -> bool:
     """Return True if agents have been set up in a checkout, even if their state is gone."""
-    return (checkout.git_dir / _POINTER).exists()
+    return (checkout.git_dir / POINTER).exists()
 
 
 def has_confirmed_settings(checkout: Checkout) -> bool:
@@ -135,21 +115,21 @@ def decline_git_crypt(checkout: Checkout) -> None:
 
 def ensure(checkout: Checkout, runtime: Runtime) -> Path:
     """Return a checkout's state directory, creating it if necessary."""
-    pointer = checkout.git_dir / _POINTER
+    pointer = checkout.git_dir / POINTER
     pointer.parent.mkdir(exist_ok=True)
     with locked(pointer.with_suffix(".lock")):
         if not was_used(checkout):
             confirm_settings(checkout)
         directory = find(checkout)
         if directory is None:
-            name = f"{_UNSAFE.sub('-', checkout.root.name)[:32]}-{runtime.new_id('')[-8:].lower()}"
+            name = f"{UNSAFE.sub('-', checkout.root.name)[:32]}-{runtime.new_id('')[-8:].lower()}"
             directory = state_home() / REPOSITORIES / name
             directory.mkdir(mode=0o700, parents=True)
             write_atomically(pointer, os.fsencode(name))
         for area in areas(directory):
             area.parent.mkdir(mode=0o700, exist_ok=True)
             area.mkdir(mode=0o700, exist_ok=True)
-            if _read(area / OWNER_FILE) != str(checkout.git_dir):
+            if read_text(area / OWNER_FILE) != str(checkout.git_dir):
                 area.chmod(0o700)  # a running team may have recreated it after the user deleted it
                 write_atomically(area / OWNER_FILE, os.fsencode(checkout.git_dir))
     return directory
@@ -161,7 +141,7 @@ def remove(checkout: Checkout) -> None:
         remove_tree(area)
     with suppress(OSError):  # other checkouts use it
         worktrees_home().rmdir()
-    pointer = checkout.git_dir / _POINTER
+    pointer = checkout.git_dir / POINTER
     answers = (checkout.git_dir / _CONFIRMED, checkout.git_dir / _GIT_CRYPT_DECLINED)
     for file in (pointer, pointer.with_suffix(".lock"), *answers):
         file.unlink(missing_ok=True)
@@ -181,10 +161,3 @@ def remove_tree(path: Path) -> None:
                 if not directory.is_symlink():
                     directory.chmod(stat.S_IRWXU)
     shutil.rmtree(path, ignore_errors=True)
-
-
-def _read(file: Path) -> str:
-    try:
-        return os.fsdecode(file.read_bytes())
-    except OSError:
-        return ""

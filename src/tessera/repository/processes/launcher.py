@@ -25,6 +25,7 @@ from types import MappingProxyType
 from typing import IO, Final, NamedTuple
 
 from tessera.core.limits import SECOND_US
+from tessera.core.locations.private_state import state_home
 from tessera.core.redaction import excerpt
 from tessera.core.runtime import Runtime
 from tessera.core.system.child_process import ChildProcess, Stream
@@ -34,7 +35,6 @@ from tessera.core.text.safe_text import last_lines, strip_escapes
 from tessera.repository import transcript
 from tessera.repository.config import Workspace
 from tessera.repository.git.repository import Repository
-from tessera.repository.git.state_directory import state_home
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.processes import environment, strays
 from tessera.repository.transcript import MARGIN_CHARS

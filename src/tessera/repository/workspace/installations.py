@@ -39,11 +39,12 @@ from msgspec.structs import replace
 
 from tessera.core.limits import SECOND_US
 from tessera.core.locations.git_layout import REPOSITORIES
+from tessera.core.locations.private_state import state_home
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.repository import untrusted_files
 from tessera.repository.git.clone import read_record
-from tessera.repository.git.state_directory import remove_tree, state_home, worktrees_home
+from tessera.repository.git.state_directory import remove_tree, worktrees_home
 from tessera.repository.git.worktree import Worktree
 
 SLOTS_MAX: Final = 5

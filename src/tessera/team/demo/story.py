@@ -30,13 +30,14 @@ from tessera.agent_programs import marker_in
 from tessera.changes.reviews.verdicts import review_in
 from tessera.changes.usage import Used, used_by
 from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.locations.private_state import state_home
 from tessera.core.system.child_process import ChildProcess
 from tessera.core.system.disk_writes import atomic_write
 from tessera.core.system.file_lock import locked
 from tessera.core.system.socket_paths import socket_address
 from tessera.queue.models import Question
 from tessera.repository import blockers, config
-from tessera.repository.git.state_directory import KEEPS_WORKTREES, remove_tree, state_home
+from tessera.repository.git.state_directory import KEEPS_WORKTREES, remove_tree
 from tessera.team.agents.launching.programs import TESSERA
 from tessera.team.demo import agent
 from tessera.team.demo.agent import LABEL, POLL_SECONDS, SCRIPT

@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.locations.private_state import state_home
 from tessera.core.runtime import Runtime
 from tessera.core.system.child_process import ChildProcess
 from tessera.core.system.temporary_directories import TemporaryDirectory, sweep
-from tessera.repository.git.state_directory import state_home
 from tessera.repository.processes import strays
 from tessera.repository.processes.launcher import Launcher
 from tessera.wake.processes import started
