@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class Spending(Row, frozen=True):
-    """The total cost of the LLM calls under one lease of a task, and the model and time of the latest call."""
+    """The cost of the LLM calls under one lease of a task, and the model and time of the latest call."""
 
     serial: int  # the task's row number
     cost_usd: float
