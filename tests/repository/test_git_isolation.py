@@ -21,6 +21,7 @@ from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tests.support.team import git_crypt
+from tests.support.team.landings import submitted
 from tests.support.team.project import Project
 from tests.support.team.shell_workers import Workers
 
@@ -155,7 +156,7 @@ def test_a_sandbox_gets_settings_hooks_and_files_but_no_credentials(
 
     workers.work()
 
-    (output,) = project.outputs("a")
+    output = submitted(project, "a")
     assert output["answer"].split() == [
         "large",
         "swordfish",

@@ -17,6 +17,7 @@ from tessera.repository.git.command import Git, GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.processes import strays
 from tessera.repository.workspace.workspaces import Workspaces
+from tests.support.team.landings import submitted
 from tests.support.team.project import Project
 from tests.support.team.shell_workers import Workers
 
@@ -59,7 +60,7 @@ def test_the_users_commits_wait_for_their_hook(
     remote = Repository(project.path, real_runtime(), config.Landing(push="origin")).remote
     assert remote is not None
     with pytest.raises(GitError, match="Push them first"):
-        remote.push_work(project.outputs("a")[0]["commit"])
+        remote.push_work(submitted(project, "a")["commit"])
     assert project.git("-C", str(origin), "for-each-ref") == before
 
     project.git("push", "--quiet", "--no-verify", "origin", "main")

@@ -16,6 +16,7 @@ from tessera.repository.workspace.workspaces import Workspaces
 from tessera.worker.circuit_breaker import ImmediateBreaker
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.in_process import worker_for
+from tests.support.team.landings import submitted
 from tests.support.team.project import Project
 
 COMMAND = {"command": "true"}
@@ -76,7 +77,7 @@ def test_the_named_program_is_readable(project: Project, workers, tmp_path: Path
     for name, command in zip("abc", (f"'{outside}'", f'A=1 sh -e "{outside}"', "./agent.sh"), strict=True):
         workers.task(name)
         workers.work(command=f"{command} $TESSERA_TASK_ID")
-        assert project.outputs(name)[0]["answer"] == name
+        assert submitted(project, name)["answer"] == name
     workers.task("d")
     workers.task("e")
     assert workers.work(command=f"cat {data}").count(sandbox.DENIAL_HINT) == 1

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.team.landings import submitted
 from tests.support.team.project import Project
 from tests.support.team.shell_workers import Workers
 
@@ -58,7 +59,7 @@ def test_a_hook_finds_its_scripts_and_the_agent_cannot_replace_them(
 
     (error,) = workers.errors("a")
     assert "found a password" in error
-    commit = project.outputs("a")[-1]["commit"]
+    commit = submitted(project, "a")["commit"]
     assert project.git("show", f"{commit}:scripts/lint.sh", f"{commit}:settings") == "exit 0\nfrom-env"
     assert project.files(commit) == sorted([*before, "settings"])
 

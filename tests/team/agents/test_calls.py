@@ -273,6 +273,7 @@ def test_subtasks_and_follow_ups_land_as_one_reviewed_commit(project, cli, make_
         output = workers.communicate()[0]
 
     commit, refusal = json.loads(output.splitlines()[-1])
+    assert refusal.startswith("refused: ")
     assert "Not needed." in refusal
     assert project.git("log", "--format=%H %s", f"{start}..main").removesuffix(" (#1)") == f"{commit} Add a"
     assert "Drafted.\n\nRevised." in project.git("log", "-1", "--format=%b", commit)

@@ -58,4 +58,4 @@ async def reviewed(context, split: str) -> list:
     try:
         await (await coder.run(script("Add b", "write b 1"))).land()
     except tessera.TaskFailed as error:
-        return [landed, error.error]
+        return [landed, f"{error.state}: {error.error}"]

@@ -1,7 +1,5 @@
 """Decide whether a task that delivered nothing counts as finished, or needs a person's acceptance.
 
-The merge worker asks the person, and reads the answer in its next attempt.
-
 Why: docs/decisions/coding-agents.md#a-task-that-delivers-nothing-needs-acceptance
 """
 
@@ -13,17 +11,14 @@ from typing import TYPE_CHECKING, Any, Final
 from tessera.changes import acceptance
 from tessera.changes.change import DELIVERED, Change, Ending
 from tessera.changes.lookups import find_change
-from tessera.changes.stored import MERGES_BASE, Accepted, Refused
+from tessera.changes.stored import MERGES_BASE
 from tessera.core.task_addresses import sender_of
 from tessera.core.text.safe_text import shortened
-from tessera.landing.lifecycle import team_tasks
-from tessera.landing.lifecycle.outcomes import NeedsApproval
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
 
 if TYPE_CHECKING:
     from tessera.changes.models import StoredChange
-    from tessera.landing.merging.candidate import Candidate
 
 MESSAGE_CHARS_MAX: Final = 1_200
 
@@ -68,31 +63,6 @@ def subtasks(store: Tessera, task: TaskView) -> Iterator[StoredChange]:
         yield subtask
         if subtask.change.ending in (Ending.UNCHANGED, Ending.KEPT):
             yield from subtasks(store, subtask.task)
-
-
-def decide(candidate: Candidate, what: str = "") -> Accepted | Refused | NeedsApproval:
-    """Return the outcome for a candidate that changed nothing, or only `what`."""
-    context = candidate.context
-    output = candidate.output
-    saved = candidate.rounds[-1].agent
-    exit_decides = isinstance(saved, dict) and bool(saved.get("exit_decides"))
-    has_diff = candidate.change.work is not None and not is_empty(output)
-    if is_exempt(
-        context.store, candidate.task, candidate.change, exit_decides=exit_decides, has_diff=has_diff
-    ):
-        return Accepted(None)  # no person had to accept it
-    for question in team_tasks.own_questions(context, "acceptance"):
-        if question.answer == acceptance.ACCEPT:
-            return Accepted(question.answered_by or "the store's owner")
-        if question.answer == acceptance.REFUSE:
-            return Refused(
-                output.get("branch") or "",
-                f"it changed {'too little' if what else 'nothing'}, and a person has refused that",
-            )
-    task_id = candidate.change_id
-    text = describe(candidate.title, output, what)
-    notice = f"needs acceptance: {shortened(candidate.title, 100)}: {acceptance.command_for(task_id)}"
-    return NeedsApproval(text, "acceptance", {"task": task_id}, acceptance.ANSWER_SCHEMA, notice)
 
 
 def describe(title: str, output: Any, what: str = "") -> str:

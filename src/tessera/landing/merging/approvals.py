@@ -19,10 +19,10 @@ from tessera.changes.change import Cause, Work
 from tessera.changes.stored import Accepted, Refused
 from tessera.core.purposes import Subject
 from tessera.landing.dependencies import earlier_work, own_change
-from tessera.landing.lifecycle import delivery, team_tasks
+from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.outcomes import NeedsApproval, Outcome
 from tessera.landing.lifecycle.work import work_in
-from tessera.landing.merging.candidate import Candidate, risks_in
+from tessera.landing.merging.candidate import Candidate, acceptance_of, risks_in
 from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX
 from tessera.plans.identity import source_in
 from tessera.repository import config
@@ -122,7 +122,7 @@ def hold_for_acceptance(repository: Repository, candidate: Candidate) -> NeedsAp
         ". If that was the task, accept it and it lands."
         f" See `git diff {repository.branch}...{candidate.work.branch}`"
     )
-    decision = delivery.decide(candidate, shortfall)
+    decision = acceptance_of(candidate, shortfall)
     return None if isinstance(decision, Accepted) else decision
 
 

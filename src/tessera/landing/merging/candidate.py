@@ -14,18 +14,21 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from tessera.changes import acceptance
 from tessera.changes.change import Cause, Change, Work
 from tessera.changes.lookups import find_change, latest_output
 from tessera.changes.models import Round
 from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, Review, review_in
-from tessera.changes.stored import REMOVES_FILES, Checked, Record
+from tessera.changes.stored import REMOVES_FILES, Accepted, Checked, Record, Refused
 from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
 from tessera.core.purposes import Subject
+from tessera.core.text.safe_text import shortened
 from tessera.landing.dependencies import own_change
 from tessera.landing.gates import findings
 from tessera.landing.lifecycle import checkpoint, delivery, pull_request_state, team_tasks, workflow_steps
 from tessera.landing.lifecycle.held_change import held
+from tessera.landing.lifecycle.outcomes import NeedsApproval
 from tessera.landing.lifecycle.work import title_of, work_in
 from tessera.queue.models import Question, TaskView
 from tessera.repository.git.command import GitError
@@ -162,6 +165,31 @@ def load(context: Context) -> Candidate:
         tuple(task_ids),
         is_redundant=bool(checkpoint.read(context, REDUNDANT_KEY)),
     )
+
+
+def acceptance_of(candidate: Candidate, what: str = "") -> Accepted | Refused | NeedsApproval:
+    """Return the outcome for a candidate that changed nothing, or only `what`. A person may decide."""
+    context = candidate.context
+    output = candidate.output
+    saved = candidate.rounds[-1].agent
+    exit_decides = isinstance(saved, dict) and bool(saved.get("exit_decides"))
+    has_diff = candidate.change.work is not None and not delivery.is_empty(output)
+    if delivery.is_exempt(
+        context.store, candidate.task, candidate.change, exit_decides=exit_decides, has_diff=has_diff
+    ):
+        return Accepted(None)  # no person had to accept it
+    for question in team_tasks.own_questions(context, "acceptance"):
+        if question.answer == acceptance.ACCEPT:
+            return Accepted(question.answered_by or "the store's owner")
+        if question.answer == acceptance.REFUSE:
+            return Refused(
+                output.get("branch") or "",
+                f"it changed {'too little' if what else 'nothing'}, and a person has refused that",
+            )
+    task_id = candidate.change_id
+    text = delivery.describe(candidate.title, output, what)
+    notice = f"needs acceptance: {shortened(candidate.title, 100)}: {acceptance.command_for(task_id)}"
+    return NeedsApproval(text, "acceptance", {"task": task_id}, acceptance.ANSWER_SCHEMA, notice)
 
 
 def with_reply(repository: Repository, candidate: Candidate) -> Candidate:

@@ -27,7 +27,7 @@ from tessera.core.text.safe_text import visible
 from tessera.landing.dependencies.earlier_work import missing, starting_point
 from tessera.landing.gates import check_definition, excerpts, findings
 from tessera.landing.gates.inspection import Inspection
-from tessera.landing.lifecycle import checkpoint, delivery, held_change, team_tasks
+from tessera.landing.lifecycle import checkpoint, held_change, team_tasks
 from tessera.landing.lifecycle.commit_message import HAS_CONFLICTS, RESOLVES_CONFLICTS, summary_of
 from tessera.landing.lifecycle.outcomes import (
     Held,
@@ -38,9 +38,8 @@ from tessera.landing.lifecycle.outcomes import (
     Redundant,
 )
 from tessera.landing.merging import destinations, merged_bases
-from tessera.landing.merging.candidate import REDUNDANT_KEY, Candidate, load, with_reply
+from tessera.landing.merging.candidate import REDUNDANT_KEY, Candidate, acceptance_of, load, with_reply
 from tessera.landing.merging.destinations import Destination
-from tessera.landing.provenance.attester import Attester
 from tessera.repository import blockers, transcript
 from tessera.repository.blockers import Blocked
 from tessera.repository.git import provenance
@@ -88,6 +87,16 @@ class MergeTarget(Protocol):
 
         No check starts once `is_too_late`, and a running one stops once `is_cancelled`.
         """
+
+
+class Attester(Protocol):
+    """Records the provenance of merges."""
+
+    def record(self, candidate: Candidate, landed: Landed) -> None:
+        """Save the statement about a merge, before its task ends."""
+
+    def finish(self) -> None:
+        """Sign and publish the statements of the tasks that have ended."""
 
 
 @dataclass(frozen=True)
@@ -185,7 +194,7 @@ class Pipeline:
         """Get a task that changed nothing accepted, and then tick its checkbox in its Markdown plan."""
         decision: Outcome = Accepted(None)
         if not candidate.is_redundant or self._repository.landing.gates:
-            decision = delivery.decide(candidate)
+            decision = acceptance_of(candidate)
         if isinstance(decision, Accepted) and self._repository.landing.tick:
             ticking = replace(candidate, work=Work(branch="", commit=starting_point(self._repository)))
             ticked = self._target.land(ticking)

@@ -16,11 +16,12 @@ from tessera.changes.stored import Accepted, Landed, Refused
 from tessera.changes.usage import used_by
 from tessera.core.errors import TesseraError
 from tessera.core.text.money import amount_text, total_text
-from tessera.landing.lifecycle import commit_message, delivery, team_tasks
+from tessera.landing.lifecycle import commit_message, team_tasks
 from tessera.landing.lifecycle.commit_message import compose, summary_of, trailers_of
 from tessera.landing.lifecycle.origin import issue_of, origin_in
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed, Redundant
 from tessera.landing.merging.approvals import hold_for_approval, hold_git_programs
+from tessera.landing.merging.candidate import acceptance_of
 from tessera.landing.merging.gating import hold_at_gates
 from tessera.landing.merging.merge_commits import message_of
 from tessera.landing.pull_requests import activity, texts
@@ -67,7 +68,7 @@ def close(
 
 def withdraw(visit: Visit) -> Outcome:
     """Ask a person about a round that has undone all of the task's changes, then close the pull request."""
-    decision = delivery.decide(visit.candidate)
+    decision = acceptance_of(visit.candidate)
     if isinstance(decision, Accepted) and (number := visit.state.record.number) is not None:
         text = "The task was accepted without changes, so this pull request is no longer needed."
         texts.comment_once(visit.forge, number, "accepted", visit.round_key, text)
