@@ -28,10 +28,17 @@ def landing_outcomes(store: Tessera, task_id: str, file: str = "swarm.toml") -> 
     candidate.excluded_commits.return_value = []
     candidate.work = mock.Mock(branch="tessera/a/1", commit="c" * 40, bases=["other"])
     candidate.context.lease.task_id, candidate.context.handover = task_id, store.handover(task_id)
+    ask = approvals.ask
+
+    def ask_as_then(candidate: Any, question: str, facts: dict[str, str]) -> Any:
+        """Add the one reason that only the release asked about."""
+        return ask(candidate, question, facts | ({"removed": "d"} if "cancelled" in facts else {}))
+
     with (
-        mock.patch.object(approvals, "_cancelled_work", return_value=["b", "c"]),
+        mock.patch.object(approvals, "ask", ask_as_then),
+        mock.patch.object(approvals.earlier_work, "require_needed_work"),
         mock.patch.object(approvals, "_changed_settings", return_value=[file]),
-        mock.patch.object(approvals.own_change, "possibly_dropped_branches", return_value=["d"]),
+        mock.patch.object(approvals.own_change, "cancelled_branches", return_value=["b", "c"]),
     ):
         return [
             approvals.hold_for_approval(repository, candidate, "base"),
