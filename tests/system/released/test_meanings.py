@@ -18,6 +18,7 @@ AS_WRITTEN_THEN = (
     "alter table tasks drop column app_attempts",
     "alter table workers drop column announced_versions",
     "alter table tasks drop column own_uses",
+    "alter table workers drop column only_addressed",
     "drop table code_changes",
     "drop table code_rounds",
     "delete from migrations where version >= 53",

@@ -218,8 +218,9 @@ def test_a_stopped_team_continues(released: Path) -> None:
         assert process.returncode == 0, process.stderr
         return process.stdout
 
-    if is_old:  # there was no sandbox, and the scripted agent needs the test's files
-        with (project / "swarm.toml").open("a") as settings:
+    with (project / "swarm.toml").open("a") as settings:
+        settings.write("\n[review]\nby_default = false\n")  # the scripted agent gives no verdict
+        if is_old:  # there was no sandbox, and the scripted agent needs the test's files
             settings.write("\n[sandbox]\nenabled = false\n")
     with tessera.open(str(project / "tessera.db")) as store:
         store.resume("asking", "allow")

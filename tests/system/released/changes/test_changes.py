@@ -55,11 +55,18 @@ def test_each_change_is_listed_once(ids, source, tmp_path):
         assert store.verify().findings == []
 
 
+def place_of(checkpoint):
+    """Return an agent's conversation and branch."""
+    return checkpoint["session"], checkpoint["worktree"]["branch"]
+
+
 def test_the_team_finishes(ids, tmp_path):
     (tmp_path / "sessions" / "go").touch()
     repository = Repository(tmp_path)
 
     with repository.team(), tessera.open(repository.path / STORE) as store:
+        interrupted = [f"again1:{ids[name]}" for name in ("following", "redoing", "parked")]
+        before = [place_of(store.code_change(each).checkpoint) for each in interrupted]
         repository.run("team", "--yes")
         repository.run("answer", ids["parked"], "Any")
         repository.run("take-over", ids["taken"], "--done")
@@ -79,10 +86,12 @@ def test_the_team_finishes(ids, tmp_path):
         assert {each: ending for each, ending in endings.items() if ending != "landed"} == {
             ids["rejected"]: "rejected"
         }
+        assert [place_of(store.code_change(each).rounds[-1].agent) for each in interrupted] == before
         assert store.verify().findings == []
 
     files = {*ids, *LATER_FILES, "reviewed-2", "swarm.toml"} - {"rejected"}
     assert set(repository.git("ls-tree", "--name-only", "main").split()) == files
     runs = (tmp_path / "sessions" / "runs").read_text().split()
-    assert len(runs) == len(set(runs))
+    # These turns were interrupted before they printed anything, so their conversations get the prompt again.
+    assert {name for name in runs if runs.count(name) > 1} == {"following-2", "redoing-2"}
     assert repository.git("rev-list", "--count", "--no-merges", "main").strip() == str(len(endings))

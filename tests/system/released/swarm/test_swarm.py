@@ -35,7 +35,7 @@ def test_a_half_finished_team_finishes(tmp_path):
 
         run(*TESSERA, "up", "--drain", "--app", f"{HERE / 'workflow.py'}:app")
 
-        changes = store.code_changes(queue="tasks").changes
+        changes = store.code_changes(queue="fixes").changes
         own = {each.change.change_id: each.change.ending for each in changes if not each.task.parent_id}
         assert own == dict.fromkeys(("held", "first", "second", "dependent"), "landed")
         assert store.task(workflow.task_id).state == "done"
