@@ -229,8 +229,8 @@ class Page:
         depth = self._adopted.get(heir.task_id, 0 if heir.is_new else heir.last.depth)
         self._later("adopt_task", task_id=heir.task_id, labels=labels, depth=depth)
         if not heir.is_new:
-            row = self._waiters.get(heir.last.serial, [heir.last])[-1]
-            plan.then(partial(label_index.save, tx, [replace(row, labels=labels)]))
+            task = self._waiters.get(heir.last.serial, [heir.last])[-1]
+            plan.then(partial(label_index.save, tx, [replace(task, labels=labels)]))
             return
         self._later("inherit_inputs", rows=json_text([(heir.task_id, heir.last.serial)]))
         if heir.is_unfinished:
