@@ -194,6 +194,17 @@ def replacement_id(task_id: str) -> str:
     return f"{match[1]}.{int(match[2] or 1) + 1}" if match else ""
 
 
+def landing_record(checkpoint: Any, returned: Returned | None) -> Any:
+    """Return a landing's last checkpoint, with a mark if it has `returned` the work for its conflicts."""
+    if returned is None:
+        return checkpoint
+    pull_request = returned.pull_request if returned.cause == Cause.PULL_REQUEST else None
+    has_conflicts = returned.why.startswith(("Conflicts in ", "Conflicts with "))
+    if pull_request:
+        has_conflicts = pull_request.purpose == "resolve conflicts"
+    return (checkpoint or {}) | {"has_conflicts": True} if has_conflicts else checkpoint
+
+
 def changes_in(members: Sequence[Member]) -> list[OldChange]:
     """Return the change that a chain's tasks form, and then each follow-up."""
     if members[0].row.kind == LANDING_KIND:

@@ -332,8 +332,8 @@ def _round_rows(heir: _Heir) -> Iterator[RoundRow]:
     old = heir.old
     change = old.change
     if change.source:
-        landing = old.rounds[0].last
-        yield RoundRow(heir.task_id, change.round, heir.task_id, landing=_text(landing.checkpoint))
+        record = chains.landing_record(old.rounds[0].last.checkpoint, change.returned)
+        yield RoundRow(heir.task_id, change.round, heir.task_id, landing=_text(record))
         return
     newest_output = next((each for each in reversed(old.rounds) if each.output), None)
     for index, each in enumerate(old.rounds):
@@ -342,6 +342,7 @@ def _round_rows(heir: _Heir) -> Iterator[RoundRow]:
             continue
         agent = each.agent
         has_left_landing = each.last in each.landings and (following or old.task_state == DONE)
+        checkpoint = each.last.checkpoint if has_left_landing else None
         output = {
             name: value for name, value in each.output.items() if name != "diff" or each is newest_output
         }
@@ -352,7 +353,7 @@ def _round_rows(heir: _Heir) -> Iterator[RoundRow]:
             worker=agent.worker,
             why=following.why if following else None,
             agent=_text(agent.checkpoint),
-            landing=_text(each.last.checkpoint) if has_left_landing else None,
+            landing=_text(chains.landing_record(checkpoint, following)),
             output=_text(output or None),
             cause=following.cause if following else None,
             submitted_at=agent.row.updated_at if each.output else None,
