@@ -141,7 +141,7 @@ class StoppedTasks:
         task_id = entry.found.task.task_id
         number = pull_request.number
         task = _task_state(entry.found)
-        cancellation = self._undone_cancellation(task_id, pull_request) if task == "cancelled" else None
+        cancellation = self._undone_cancellation(entry, pull_request) if task == "cancelled" else None
         replaced_by: str | None = entry.found.change.change_id
         if entry.is_current:
             replaced_by = origin.replacement_of(self._store, task_id)
@@ -168,12 +168,16 @@ class StoppedTasks:
         forge.close_pull_request(number)
         self._say(f"closed {pull_request.url}: {action.text or 'its task was cancelled'}")
 
-    def _undone_cancellation(self, task_id: str, pull_request: PullRequest) -> str | None:
+    def _undone_cancellation(self, entry: _Entry, pull_request: PullRequest) -> str | None:
         """Return the key of the comment with which Tessera closed a pull request that is open again."""
         if pull_request.state != "open":
             return None
         forge = self._forge
-        comments = texts.own_comments(forge, forge.comments(pull_request.number), texts.CANCELLED, task_id)
+        task = entry.found.task
+        posted = texts.own_comments(forge, forge.comments(pull_request.number), texts.CANCELLED)
+        # The upgrade from 0.9 gives a task a new id, so its comment can only be recognized by its time.
+        later = [each for each in posted if instant_us(each.created_at) > instant_us(task.updated_at)]
+        comments = texts.own_comments(forge, posted, texts.CANCELLED, task.task_id) or later
         reopened_at = forge.reopened_at(pull_request.number) if comments else None
         # The comment comes before the closing, which a crash may have prevented.
         if reopened_at is None or instant_us(reopened_at) < instant_us(comments[0].created_at):
