@@ -56,7 +56,7 @@ def test_logs_cover_the_whole_task_without_secrets(project: Project, workers: Wo
             "landing started  worker",
             "command        check: cat api/.env; echo $DEPLOY_TOKEN; test ! -e broken",
             "    exit code 1",
-            "rework started  worker",
+            "started        worker",
             "    | Fixed.",
             "landing started  worker",
             "    exit code 0",
@@ -64,7 +64,7 @@ def test_logs_cover_the_whole_task_without_secrets(project: Project, workers: Wo
     )
     remaining = iter(shown)
     assert [line for line in expected if line not in remaining] == [], logs
-    assert "Fixed." not in invoke(project, "logs", "a", "--no-transcript").split("rework done")[0]
+    assert "Fixed." not in invoke(project, "logs", "a", "--no-transcript").split("sent back")[0]
     whole = json.loads(invoke(project, "logs", "a", "--json"))
     assert ({entry["task_id"] for entry in whole["entries"]}, whole["state"]) == ({"a"}, "done")
     assert {entry["task_id"] for entry in whole["transcript"]} == {"a"}
