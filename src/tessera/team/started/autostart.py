@@ -91,7 +91,7 @@ class AutoStart:
     def _is_decision(self, request: Any) -> bool:
         if type(request) not in _decision_types() or getattr(request, "fencing_token", None):
             return False
-        tasks = request.tasks if type(request) is OPERATIONS["enqueue_batch"].request else [request]
+        tasks = request.tasks if isinstance(request, models.TaskBatch) else [request]
         if all(isinstance(task, models.TaskSpec) and task.queue != TEAM_QUEUE for task in tasks):
             return False
         return (self._repository.state / TEAM_CONSENT).exists()

@@ -100,7 +100,7 @@ class AddTask(Handlers):
             merge = await asyncio.to_thread(_on_branch, repository, words, branch)
         merge = replace(merge, needs_approval=bool(request.form_value("review")), has_default_review=True)
         brief = with_assignment({text_tasks.WORDS: words}, Assignment(merge=merge))
-        return replace(task, brief=brief)
+        return replace(task, brief=msgspec.Raw(strict_json(brief)))
 
     async def _check_handled(self, request: PageRequest, kind: str, queue: str) -> None:
         """Refuse a function that none of the queue's running workers has."""
