@@ -62,7 +62,7 @@ def _enqueue_in_parts(enqueue: Callable[[TaskBatch], EnqueuedBatch], batch: Task
 
 POSTGRES = Hints(
     pools=_POOLS
-    | dict.fromkeys(("release", "park", "split", "fan_out", "update_waits"), "holding")
+    | dict.fromkeys(("release", "park", "split", "fan_out", "update_waits", "advance_code_change"), "holding")
     | dict.fromkeys(_SUBMITS, "submitting"),
     locks=(_add_locks,),
     sizes={"submit_and_claim": lambda request: len(request.submits)},

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import pytest
 
+from tessera.changes.change import Ending
+from tessera.changes.events import Merged, Stopped, Submitted
+from tessera.changes.stored import Landed
+from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core import needs, task_addresses
 from tessera.core.errors import InvalidRequest, InvalidState, StaleLease
-from tessera.landing.lifecycle.team_tasks import enqueue_landing
-from tessera.queue.claiming.needed_work import POSTPONE_SECONDS_MAX
 from tessera.testing import temporary_store
 from tests.queue.limits.scene import on_every_engine
 
 pytestmark = on_every_engine
-
-LANDED = {"landed": "beef", "into": "main", "branch": "b"}
-REFUSED = {"landed": None, "branch": "b", "why": "The check fails."}
 
 
 def end(scene, name, how):
@@ -120,34 +119,20 @@ def test_a_retried_or_copied_task_still_needs_the_same(scene):
     assert scene.store.backlog(scene.queue, obstacles=True).blocked == 2
 
 
-@pytest.mark.parametrize(("output", "runs"), [(LANDED, True), (REFUSED, False)])
-def test_a_teams_work_must_land(scene, output, runs):
-    scene.store.define_queue(f"{scene.queue}.landing")
+@pytest.mark.parametrize("lands", [True, False])
+def test_a_teams_work_must_land(scene, lands):
+    def report(event, **addressing):
+        lease = scene.store.claim(scene.queue, "w", **addressing)
+        scene.store.advance_code_change(lease.task_id, event, lease.fencing_token)
+
     put_steps(scene)
-    enqueue_landing(scene.store, scene.queue, scene.id("backup"), "Back up", [])
-    finish(scene, "work")
-    assert len(scene.store.claimable(scene.queue, runner="swarm")) == 1
+    report(Submitted(None, lands=True))
     assert scene.claim() == []
-    finish(scene, output, f"{scene.queue}.landing")
-    scene.world.pass_seconds(POSTPONE_SECONDS_MAX)
+    ending = Merged(Landed("beef", "main", "b")) if lands else Stopped(Ending.REJECTED, "not wanted")
+    report(ending, addresses=[DEFAULT_LANDER])
 
-    assert scene.claim() == ["purge"] * runs
-    assert runs or "did not land" in question(scene, "purge").question
-
-
-def test_a_task_gets_the_result_of_the_round_that_landed(scene):
-    landings = scene.store.define_queue(f"{scene.queue}.landing").name
-    put_steps(scene)
-    again = f"again1:{scene.id('backup')}"
-    enqueue_landing(scene.store, scene.queue, scene.id("backup"), "Back up", [])
-    finish(scene, "first")
-    scene.put("again", task_id=again, priority=1)
-    finish(scene, {"sent_back_as": again, "branch": "b", "why": "Conflict", "landed": None}, landings)
-    enqueue_landing(scene.store, scene.queue, again, "Back up", [])
-    finish(scene, "second")
-    finish(scene, LANDED, landings)
-
-    assert [each.output for each in finish(scene).dependencies] == ["second"]
+    assert scene.claim() == ["purge"] * lands
+    assert lands or "was cancelled" in question(scene, "purge").question
 
 
 def test_an_imported_task_waits_for_a_dependency_that_was_left_out(scene):

@@ -142,6 +142,19 @@ def test_the_others_wait_while_the_picked_one_cannot_land(team, project, lead):
     assert (project.path / "export-1").read_text() == "The user's.\n"
 
 
+def test_the_attempt_that_was_approved_last_lands(project, lead):
+    first, second = ready(lead)
+    store = project.store
+    queue = store.task(first).queue
+    store.pause_queue(queue)
+    for task_id in (first, second):
+        approve(project, store.questions(task_id, open=True).questions[0])
+    store.resume_queue(queue)
+
+    lead.until(first, "was dropped")
+    assert exports(project) == ["export-2"]
+
+
 def test_attempts_that_cannot_compete_are_refused(project, lead):
     def error(**arguments):
         return lead.error("delegate", text="Export", **{"worktree": "change", **arguments})
