@@ -14,12 +14,12 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.changes import problems, reading, stored
 from tessera.changes.change import LEFT_PLAN, Change, Phase
-from tessera.changes.names import JOIN_KIND, LANDING_QUEUE_SUFFIX
+from tessera.changes.names import JOIN_KIND
 from tessera.changes.reviews.verdicts import APPROVE
 from tessera.changes.state import FINAL_STAGES, Facts, Need, Stage, State, state_of
 from tessera.core.canonical_json import json_text
 from tessera.core.documents import lenient
-from tessera.core.names import LANDING_KIND
+from tessera.core.names import LANDING_KIND, LANDING_QUEUE_SUFFIX
 from tessera.core.redaction import redact
 from tessera.core.states import (
     CANCELLED,

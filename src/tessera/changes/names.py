@@ -6,11 +6,11 @@ import hashlib
 from collections.abc import Collection, Iterable
 from typing import Any, Final
 
+from tessera.core.names import LANDING_QUEUE_SUFFIX
 from tessera.core.task_addresses import STARTED_WORKER, agent_name
 
 WORK_FIELDS: Final = ("branch", "commit", "base", "other_bases", "includes")  # of an output, to build on it
 PLAN_ID_PREFIX: Final = "do-"  # of the tasks of a plan's items
-LANDING_QUEUE_SUFFIX: Final = ".landing"  # of the queue for the checks and landings that workflows ask for
 POLLING_QUEUE_SUFFIX: Final = ".forge"
 LIMITS_QUEUE: Final = "agent-limits"  # has the questions about budgets, and the pauses of accounts
 # A task that only waits for others, so that a task can depend on more tasks than the store allows.

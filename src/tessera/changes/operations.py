@@ -16,10 +16,10 @@ import msgspec
 from msgspec import Raw, Struct
 from msgspec.structs import replace
 
-from tessera.access.grants import Caller, may_start, require_effect_class, sees_queue
+from tessera.access.grants import Caller, may_start, reject_delegate, require_effect_class, sees_queue
 from tessera.changes import contests, reading, records, transitions
-from tessera.changes.change import DELIVERED, DROPPED_REASON, RETURNED, Change, Ending, Phase
-from tessera.changes.events import Overtaken, Redirected, SentBack, Stopped, Submitted
+from tessera.changes.change import DELIVERED, DROPPED_REASON, RETURNED, Cause, Change, Ending, Phase
+from tessera.changes.events import AnyEvent, Overtaken, Redirected, SentBack, Stopped, Submitted
 from tessera.changes.models import AdvanceChange, Advanced, AskChanges, AskCodeChange, Changes, StoredChange
 from tessera.changes.names import derived_id
 from tessera.changes.reading import Found
@@ -311,6 +311,8 @@ def _require_steerable(tx: Transaction, caller: Caller, task: TaskRow, request: 
     if not isinstance(event, Redirected | Overtaken | Stopped):
         raise InvalidRequest("fencing_token: missing; only the worker that holds the task reports this event")
     tasks.writable_task(tx, caller, task.task_id)
+    if _names_work(event):
+        reject_delegate(caller, "choose the commit of a change")
     if isinstance(event, Redirected):
         may_start(caller, task.effect)
     else:
@@ -320,6 +322,13 @@ def _require_steerable(tx: Transaction, caller: Caller, task: TaskRow, request: 
             f"the task is {STATE_WORDS[task.state]}. To continue it: tessera retry {task.task_id}"
         )
     require_not_moving(tx, task)
+
+
+def _names_work(event: AnyEvent) -> bool:
+    """Return True if an event gives a change a commit that its agent has not made."""
+    if isinstance(event, Redirected):
+        return event.work is not None or event.cause is not Cause.REDO
+    return isinstance(event, Overtaken)
 
 
 def _as_ended(found: Found) -> Change:

@@ -16,12 +16,12 @@ from tessera.changes import records, transitions
 from tessera.changes.assignments import CHECK_KIND, assignment_in
 from tessera.changes.change import RETURNED, Change, Phase, Returned
 from tessera.changes.models import Round, StoredChange
-from tessera.changes.names import JOIN_KIND, LANDING_QUEUE_SUFFIX
+from tessera.changes.names import JOIN_KIND
 from tessera.core.canonical_json import json_text
 from tessera.core.documents import lenient
 from tessera.core.limits import PAGE_MAX
 from tessera.core.models import raw
-from tessera.core.names import CALL_KIND, LANDING_KIND
+from tessera.core.names import CALL_KIND, LANDING_KIND, LANDING_QUEUE_SUFFIX
 from tessera.core.states import ENDED, STATES
 from tessera.core.timestamps import rfc3339
 from tessera.queue.lifecycle import handover

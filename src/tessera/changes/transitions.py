@@ -17,6 +17,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
+from tessera.changes.assignments import Assignment
 from tessera.changes.change import DELIVERED, NO_WORK, Cause, Change, Ending, Phase, Returned, Work
 from tessera.changes.events import (
     Accepted,
@@ -148,7 +149,7 @@ def _redirected(change: Change, event: Redirected) -> Step:
         start=event.start,
     )
     phase = Phase.TAKEN_OVER if event.cause is Cause.TAKE_OVER else Phase.WORKING
-    assignment = event.assignment or change.assignment
+    assignment = _reassigned(change.assignment, event.assignment)
     author = event.recipient or change.author
     if change.ending is None:
         continued = replace(_next_round(change, phase, returned), assignment=assignment, author=author)
@@ -157,6 +158,20 @@ def _redirected(change: Change, event: Redirected) -> Step:
     alone = replace(assignment, merge=replace(assignment.merge, attempts=()))
     follow_up = Change("", alone, phase, returned=first, author=author, follows=change.change_id)
     return change, FollowUp(follow_up, event.title)
+
+
+def _reassigned(old: Assignment, new: Assignment | None) -> Assignment:
+    """Return the assignment of a further round. It keeps its reviewers and its rivals."""
+    if new is None:
+        return old
+    merge = replace(
+        new.merge,
+        lander=old.merge.lander,
+        has_default_review=old.merge.has_default_review,
+        needs_approval=old.merge.needs_approval or new.merge.needs_approval,
+        attempts=old.merge.attempts,
+    )
+    return replace(new, merge=merge)
 
 
 def _require_redirectable(change: Change) -> None:

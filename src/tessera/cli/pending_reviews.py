@@ -19,13 +19,13 @@ from msgspec import Struct
 
 from tessera.changes import acceptance
 from tessera.changes.lookups import coding_queues, find_change
-from tessera.changes.names import LANDING_QUEUE_SUFFIX
 from tessera.changes.reviews import display, questions
 from tessera.changes.reviews.verdicts import APPROVE, Review, Verdict, review_in
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.cli.common.user_decisions import require_right_to_answer
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
+from tessera.core.names import LANDING_QUEUE_SUFFIX
 from tessera.core.purposes import Purpose
 from tessera.core.timestamps import moment
 from tessera.library import Tessera

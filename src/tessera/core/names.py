@@ -128,6 +128,8 @@ ERROR_CAUSE: Final = "error_cause"  # the field of a failure's output that has i
 CODING_QUEUE: Final = "tasks"  # from which coding agents take tasks by default
 CALL_KIND: Final = "tessera.call"  # of a coding agent's task that a workflow has started
 LANDING_KIND: Final = "land"  # of a workflow's task that merges the work of a call
+# Of the queue for the checks and landings that workflows ask for. Only a key that covers it may land changes.
+LANDING_QUEUE_SUFFIX: Final = ".landing"
 TEAM_QUEUE: Final = "team-agents"  # has the tasks for which leads start agents
 DELEGATED_PREFIX: Final = "delegated-"  # of the ids of the tasks that agents delegate
 DEFAULT_MAILBOX: Final = "default"

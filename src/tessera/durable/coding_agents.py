@@ -30,11 +30,11 @@ from tessera.changes.assignments import (
 )
 from tessera.changes.change import RETURNED, Ending
 from tessera.changes.lookups import find_change
-from tessera.changes.names import LANDING_QUEUE_SUFFIX, WORK_FIELDS, derived_id
+from tessera.changes.names import WORK_FIELDS, derived_id
 from tessera.core.canonical_json import json_text
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import TaskFailed
-from tessera.core.names import CALL_KIND, CODING_QUEUE, LANDING_KIND
+from tessera.core.names import CALL_KIND, CODING_QUEUE, LANDING_KIND, LANDING_QUEUE_SUFFIX
 from tessera.core.text.safe_text import shortened
 from tessera.durable.context import TaskContext, current_context
 from tessera.durable.running.await_guard import GuardedCall

@@ -19,12 +19,11 @@ from typing import Any, Final
 from msgspec import structs
 from msgspec.structs import asdict
 
-from tessera.changes.names import LANDING_QUEUE_SUFFIX
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, Unavailable
 from tessera.core.limits import BATCH_BYTES_MAX, INTEGER_MAX
 from tessera.core.models import decode
-from tessera.core.names import VERSION
+from tessera.core.names import LANDING_QUEUE_SUFFIX, VERSION
 from tessera.core.paging import all_pages
 from tessera.core.progress import ProgressCallback
 from tessera.maintenance.entries import FORMAT, read_entry, references

@@ -22,6 +22,7 @@ from tessera.core.batch_outcomes import only, result_or_error
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import RETRY_AFTER_SECONDS_MAX
+from tessera.core.names import LANDING_QUEUE_SUFFIX
 from tessera.core.runtime import Runtime
 from tessera.queue.claiming import queue_shares
 from tessera.queue.claiming.candidates import (
@@ -238,6 +239,7 @@ def _decide(
         if existing:
             return existing
     chosen = _choose(runtime, caller, request, queues, filters, group.candidates)
+    _require_routes_permitted(caller, chosen)
     _require_needed_work(tx, (task for task, _ in chosen))
     _require_attempts(chosen, request)
     budgets.require_unspent(tx, (task for task, _ in chosen))
@@ -310,6 +312,13 @@ def _as_claimed(task: TaskRow, request: Claim) -> TaskRow:
     """Return `task` with the attempts that an app's claim gives it, or with none for any other claim."""
     app_attempts = (request.max_attempts or {}).get(task.kind, 0) if request.runner == "app" else None
     return task if task.app_attempts == app_attempts else structs.replace(task, app_attempts=app_attempts)
+
+
+def _require_routes_permitted(caller: Caller, chosen: list[tuple[TaskRow, QueueRow]]) -> None:
+    """Raise `Forbidden` if a task waits for the merge worker, and the key covers only the agents' queue."""
+    for task, queue in chosen if caller.queues is not None else ():
+        if task.own_uses is not None:
+            require_queue_access(caller, queue.name + LANDING_QUEUE_SUFFIX)
 
 
 def _require_attempts(chosen: list[tuple[TaskRow, QueueRow]], request: Claim) -> None:

@@ -189,8 +189,11 @@ update results set output = '', error = null where result in integers(:results);
 -- name: with_round_outputs
 -- row: Scalar
 -- The given coding tasks (a JSON array of serials) that have an agent's output in one of their rounds.
-select distinct r.serial as value from json_each(:serials) j cross join code_rounds r on r.serial = j.value::bigint
-where r.output is not null;
+-- A failure that was neither retried nor dismissed is left out, because its retry lands that output.
+select distinct r.serial as value
+from json_each(:serials) j cross join code_rounds r on r.serial = j.value::bigint cross join tasks t on t.serial = r.serial
+where r.output is not null
+  and (t.state + 0 <> 4 or t.cancel_reason is not null or exists (select 1 from tasks s where s.requeued_from = t.serial));
 
 -- name: empty_code_rounds
 -- Clear the agents' outputs in the rounds of the given tasks (a JSON array of serials).

@@ -1,4 +1,4 @@
--- Version 58 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
+-- Version 59 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
 -- Times are integer microseconds since the Unix epoch. States, effects, wait reasons and event types are
 -- indexes into the tuples in states.py and names.py. A task's `serial` is internal, unlike its `task_id`.
 
@@ -1328,6 +1328,12 @@ create table code_rounds (
   output text,
   primary key (serial, number)
 ) strict;
+
+-- A change's rows go with its task, also if a process of version 0.9 erases that task without knowing them.
+create trigger if not exists task_deleted after delete on tasks begin
+  delete from code_rounds where serial = old.serial;
+  delete from code_changes where serial = old.serial;
+end;
 
 -- The built-in buckets. They have no creation time of their own.
 insert into buckets (name, description) values

@@ -1,4 +1,4 @@
--- Version 58 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
+-- Version 59 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
 -- Tables and columns match `schema.sql`, which explains more of them, except where noted.
 -- There are no foreign keys: operations check references, and `tessera verify` audits them.
 
@@ -1402,6 +1402,17 @@ create table code_rounds (
   output text collate "C",
   primary key (serial, number)
 );
+
+-- A change's rows go with its task, also if a process of version 0.9 erases that task without knowing them.
+create or replace function remove_code_changes() returns trigger language plpgsql as $$
+begin
+  delete from code_rounds where serial in (select serial from deleted);
+  delete from code_changes where serial in (select serial from deleted);
+  return null;
+end $$;
+
+create trigger task_deleted after delete on tasks referencing old table as deleted
+  for each statement execute function remove_code_changes();
 
 insert into generation values (0);
 insert into buckets (name, description) values

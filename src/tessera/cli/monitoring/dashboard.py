@@ -19,12 +19,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct, structs
 
 from tessera import models
-from tessera.changes.names import (
-    LANDING_QUEUE_SUFFIX,
-    LIMITS_QUEUE,
-    POLLING_QUEUE_SUFFIX,
-    helper_queues,
-)
+from tessera.changes.names import LIMITS_QUEUE, POLLING_QUEUE_SUFFIX, helper_queues
 from tessera.changes.problems import Kind, kind_of
 from tessera.cli.common import started_agents, text_layout
 from tessera.cli.common.text_layout import NATURAL_WIDTH, STYLES, Group, Renderable, Text, view, wrapped
@@ -34,6 +29,7 @@ from tessera.cli.monitoring.agents import Agents
 from tessera.cli.monitoring.rows import PULL_REQUESTS, ROWS_MAX, OwnNames, Row, Section, TeamState
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.locations.default_catalog import default_catalog
+from tessera.core.names import LANDING_QUEUE_SUFFIX
 from tessera.core.paging import all_items
 from tessera.core.redaction import redact
 from tessera.core.states import state_word

@@ -15,11 +15,11 @@ from functools import cached_property
 from tessera.changes.change import LEFT_PLAN, Change, Ending, Phase
 from tessera.changes.lookups import all_changes, checkpoint_of, facts_of
 from tessera.changes.models import StoredChange
-from tessera.changes.names import LANDING_QUEUE_SUFFIX
 from tessera.changes.state import UNFINISHED, Facts, State, Status, state_of, tally
 from tessera.changes.stored import Checkpoint, Landed
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.grouping import group_by
+from tessera.core.names import LANDING_QUEUE_SUFFIX
 from tessera.core.redaction import redact
 from tessera.landing.dependencies import blocked
 from tessera.landing.lifecycle import pull_request_state

@@ -9,11 +9,10 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from tessera.changes import names
 from tessera.changes.problems import agrees_to_replace
 from tessera.core.errors import Forbidden, ScopeDenied, TesseraError
 from tessera.core.limits import PAGE_MAX
-from tessera.core.names import CALL_KIND, LANDING_KIND, LAPSED
+from tessera.core.names import CALL_KIND, LANDING_KIND, LANDING_QUEUE_SUFFIX, LAPSED
 from tessera.core.paging import all_items
 from tessera.core.text.safe_text import shortened
 from tessera.landing.lifecycle.work import title_of
@@ -32,7 +31,7 @@ ID_CHARS: Final = 10
 
 def queue_for(queue: str) -> str:
     """Return the name of the queue for the checks and landings that the workflows of `queue` ask for."""
-    return f"{queue}{names.LANDING_QUEUE_SUFFIX}"
+    return f"{queue}{LANDING_QUEUE_SUFFIX}"
 
 
 def define_queue_for(store: Tessera, queue: str) -> str:

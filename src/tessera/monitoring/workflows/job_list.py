@@ -16,9 +16,9 @@ from msgspec import Struct
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.changes.loading import Loader, Positions, coding_queues
-from tessera.changes.names import LANDING_QUEUE_SUFFIX
 from tessera.changes.state import Need
 from tessera.core.canonical_json import json_text
+from tessera.core.names import LANDING_QUEUE_SUFFIX
 from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import DEPTH, ORIGIN
 from tessera.core.text.label_text import value_of

@@ -14,9 +14,9 @@ import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from tessera.changes.names import LANDING_QUEUE_SUFFIX
 from tessera.changes.usage import Used
 from tessera.core.errors import Forbidden, NotFound, TesseraError
+from tessera.core.names import LANDING_QUEUE_SUFFIX
 from tessera.library import Tessera
 
 if TYPE_CHECKING:
