@@ -94,4 +94,4 @@ def test_the_team_finishes(ids, tmp_path):
     runs = (tmp_path / "sessions" / "runs").read_text().split()
     # These turns were interrupted before they printed anything, so their conversations get the prompt again.
     assert {name for name in runs if runs.count(name) > 1} == {"following-2", "redoing-2"}
-    assert repository.git("rev-list", "--count", "--merges", "main").strip() == str(len(endings) - 1)
+    assert repository.git("rev-list", "--count", "--first-parent", "main").strip() == str(len(endings))
