@@ -12,8 +12,8 @@ import msgspec
 import pytest
 
 import tessera
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.runtime import real_runtime
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.landing.dependencies import own_change
 from tessera.landing.lifecycle import issue_messages
 from tessera.landing.provenance.verification import verify

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from tessera.changes.problems import Kind, kind_of
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.canonical_json import strict_json
 from tessera.core.names import CALL_KIND, LANDING_KIND
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.landings import outcome, submitted
 from tests.support.team.project import AGENT, Project

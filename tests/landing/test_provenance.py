@@ -23,9 +23,9 @@ import tessera
 from tessera.changes.change import Cause
 from tessera.changes.events import SentBack
 from tessera.changes.stored import Landed, Record
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.locations import checkout_update
 from tessera.core.runtime import real_runtime
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
 from tessera.landing.provenance import archive, attester, statement

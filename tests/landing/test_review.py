@@ -12,8 +12,8 @@ import pytest
 import tessera
 from tessera.changes.assignments import Assignment, Merge, with_assignment
 from tessera.changes.reviews.verdicts import Review, review_in
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.errors import Forbidden, InvalidRequest
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.landing.review import stage
 from tests.support.team.cli_runner import InProcess, advice_in
 from tests.support.team.landings import files, finish, finish_on_top, land, outcome, predicates

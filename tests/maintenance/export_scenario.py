@@ -11,8 +11,8 @@ from tessera import Tessera
 from tessera.changes.assignments import Assignment, Merge, with_assignment
 from tessera.changes.change import Ending, Work
 from tessera.changes.events import SentBack, Stopped, Submitted
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.limits import CHUNK_BYTES_MAX
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.models import Lease, Receipt
 from tessera.storage.tables.declarations import TABLES, Exported
 from tessera.testing import World

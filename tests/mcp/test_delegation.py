@@ -18,11 +18,11 @@ import tessera
 from tessera.changes.change import Work
 from tessera.changes.events import AnyEvent, Merged, SentBack, Submitted
 from tessera.changes.stored import Landed
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.cli.mcp import delegate
 from tessera.cli.mcp.delegate import Session
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied, Unauthorized
 from tessera.core.limits import DAY_SECONDS
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.library import Tessera
 from tessera.models import Lease
 from tessera.testing import World, serving

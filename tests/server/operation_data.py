@@ -13,8 +13,8 @@ import tessera
 from tessera.api.operations import OPERATIONS, Row
 from tessera.changes.assignments import Assignment, Merge, with_assignment
 from tessera.changes.events import Submitted
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.runtime import real_runtime
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tests.monitoring.alerts.rules import poll_once
 from tests.server.running import Reply, RunningService
 from tests.support.operation_records import RECORDS

@@ -18,7 +18,7 @@ from tessera.changes.reviews.verdicts import (
     Revision,
     Verdict,
 )
-from tessera.changes.transitions import DEFAULT_LANDER
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.library import Tessera
 
 COMMIT = "5d1c0e7b9a3f48c2a6e1d40b7f92c83e6a5b1f04"

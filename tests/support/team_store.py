@@ -22,9 +22,9 @@ from tessera.changes.reviews.verdicts import (
     Verdict,
 )
 from tessera.changes.stored import Advance, Awaited, Landed, Record
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.changes.work import work_in
 from tessera.core.needs import ANSWER_SCHEMA
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.landing.lifecycle import pull_request_state
 from tessera.library import Tessera
 

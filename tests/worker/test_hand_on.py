@@ -8,7 +8,7 @@ import pytest
 import tessera
 from tessera.changes.change import Ending
 from tessera.changes.events import Accepted, Redirected, Stopped, Submitted
-from tessera.changes.transitions import DEFAULT_LANDER
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.errors import Unavailable
 from tessera.worker import Worker
 from tessera.worker.outcomes import HandOn

@@ -12,8 +12,6 @@ Why: docs/decisions/coding-agents.md#a-change-is-one-task
 
 from __future__ import annotations
 
-from typing import Final
-
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
@@ -30,9 +28,7 @@ from tessera.changes.events import (
     Submitted,
 )
 from tessera.core.errors import InvalidState
-from tessera.core.task_addresses import WORKTREE_PREFIX
-
-DEFAULT_LANDER: Final = f"{WORKTREE_PREFIX}landing"  # the address of a team's own merge worker
+from tessera.core.task_addresses import DEFAULT_LANDER
 
 
 class RunAgent(Struct, frozen=True):

@@ -23,6 +23,8 @@ ORIGIN: Final = "tessera:origin"  # a digest of the task or conversation that a 
 DEPTH: Final = "tessera:depth"  # how many delegations led to a task; children inherit only this label
 KEYS: Final = (SENDER, RECIPIENT, ORIGIN, DEPTH)
 WORKTREE_PREFIX: Final = "worktree:"  # of the recipients that are reserved for the team's workers
+DEFAULT_LANDER: Final = f"{WORKTREE_PREFIX}landing"  # the address of a team's own merge worker
+LANDER_PREFIX: Final = "*lander."  # of the name in any other merge worker's address
 NAME_CHARS_MAX: Final = 100  # in such a recipient
 _NOT_IN_LABELS: Final = re.compile(r"[^\w*.@-]")
 # What `api.untrusted.attributed` writes.
@@ -64,6 +66,11 @@ def is_from_agent(text: str) -> bool:
 def is_reserved(address: str) -> bool:
     """Return True if only the team's workers may have this address. Lists do not show it."""
     return address.startswith(WORKTREE_PREFIX)
+
+
+def is_merge_worker(address: str) -> bool:
+    """Return True if the holder of this address decides whether changes land."""
+    return address == DEFAULT_LANDER or address.startswith(WORKTREE_PREFIX + LANDER_PREFIX)
 
 
 def reserved_address(name: str, team: str) -> str:

@@ -24,6 +24,7 @@ from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import RETRY_AFTER_SECONDS_MAX
 from tessera.core.names import LANDING_QUEUE_SUFFIX
 from tessera.core.runtime import Runtime
+from tessera.core.task_addresses import is_merge_worker
 from tessera.queue.claiming import queue_shares
 from tessera.queue.claiming.candidates import (
     CandidateTasks,
@@ -239,7 +240,6 @@ def _decide(
         if existing:
             return existing
     chosen = _choose(runtime, caller, request, queues, filters, group.candidates)
-    _require_routes_permitted(caller, chosen)
     _require_needed_work(tx, (task for task, _ in chosen))
     _require_attempts(chosen, request)
     budgets.require_unspent(tx, (task for task, _ in chosen))
@@ -312,13 +312,6 @@ def _as_claimed(task: TaskRow, request: Claim) -> TaskRow:
     """Return `task` with the attempts that an app's claim gives it, or with none for any other claim."""
     app_attempts = (request.max_attempts or {}).get(task.kind, 0) if request.runner == "app" else None
     return task if task.app_attempts == app_attempts else structs.replace(task, app_attempts=app_attempts)
-
-
-def _require_routes_permitted(caller: Caller, chosen: list[tuple[TaskRow, QueueRow]]) -> None:
-    """Raise `Forbidden` if a task waits for the merge worker, and the key covers only the agents' queue."""
-    for task, queue in chosen if caller.queues is not None else ():
-        if task.own_uses is not None:
-            require_queue_access(caller, queue.name + LANDING_QUEUE_SUFFIX)
 
 
 def _require_attempts(chosen: list[tuple[TaskRow, QueueRow]], request: Claim) -> None:
@@ -398,6 +391,8 @@ def _permitted_sources(tx: Transaction, caller: Caller, request: Claim) -> Sourc
     for queue in queues:
         require_queue_access(caller, queue.name)
         reject_workspace_queue(queue.workspace_id)
+        if request.addresses and any(map(is_merge_worker, request.addresses)):
+            require_queue_access(caller, queue.name.removesuffix(LANDING_QUEUE_SUFFIX) + LANDING_QUEUE_SUFFIX)
     return queues, _filters(caller, request)
 
 

@@ -8,7 +8,7 @@ import tessera
 from tessera.changes import events
 from tessera.changes.change import Work
 from tessera.changes.stored import Landed
-from tessera.changes.transitions import DEFAULT_LANDER
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.testing import World
 from tests.erasure.conftest import url  # noqa: F401
 from tests.support.harness import StoreHarness

@@ -5,8 +5,8 @@ from msgspec import UNSET, to_builtins
 
 from tessera.changes.change import RETURNED, Cause, Ending, Phase
 from tessera.changes.events import Accepted, Merged, Redirected, SentBack, Stopped, Submitted
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.names import CALL_KIND, LANDING_KIND
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.errors import Forbidden, InvalidState, StaleLease
 from tests.queue.changes.conftest import LANDED, LANDER, WORK, on_every_engine, on_sqlite
 from tests.support.refusals import refused

@@ -7,9 +7,9 @@ import pytest
 from tessera.changes.change import Ending
 from tessera.changes.events import Merged, Stopped, Submitted
 from tessera.changes.stored import Landed
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core import needs, task_addresses
 from tessera.core.errors import InvalidRequest, InvalidState, StaleLease
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.testing import temporary_store
 from tests.queue.limits.scene import on_every_engine
 

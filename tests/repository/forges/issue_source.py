@@ -8,8 +8,8 @@ from contextlib import closing
 from tessera.changes.change import Work
 from tessera.changes.events import Merged, SentBack, Submitted
 from tessera.changes.stored import Landed
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.runtime import real_runtime
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.landing.issues.source import IssueSource
 from tessera.repository import config
 from tessera.repository.forges.connect import open_forge

@@ -10,7 +10,7 @@ import tessera
 from tessera.changes.change import Ending, Work
 from tessera.changes.events import Accepted, AnyEvent, Merged, SentBack, Stopped, Submitted
 from tessera.changes.stored import Landed
-from tessera.changes.transitions import DEFAULT_LANDER
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.queue.models import Lease
 
 QUEUES = ("work", "work.landing")

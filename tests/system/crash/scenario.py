@@ -16,7 +16,7 @@ from tessera.changes.assignments import Assignment, Merge, with_assignment
 from tessera.changes.change import Work
 from tessera.changes.events import Merged, Submitted
 from tessera.changes.stored import Landed
-from tessera.changes.transitions import DEFAULT_LANDER
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tests.monitoring.alerts.rules import poll_once
 from tests.support import raw_sql
 from tests.system.crash.data_steps import DataSteps

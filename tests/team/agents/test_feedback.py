@@ -8,8 +8,8 @@ import pytest
 
 from tessera.changes.change import Cause
 from tessera.changes.events import SentBack
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.changes.usage import used_by
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.repository.config import Agents, Fallback
 from tests.support.team.in_process import worker_for
 from tests.support.team.project import AGENT

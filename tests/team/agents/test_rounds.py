@@ -7,7 +7,7 @@ import pytest
 from tessera.changes import steering
 from tessera.changes.change import Cause
 from tessera.changes.events import Redirected, SentBack
-from tessera.changes.transitions import DEFAULT_LANDER
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.repository.config import Agents
 from tests.support.team.agent_dialogue import answer, prompts
 from tests.support.team.in_process import running, written

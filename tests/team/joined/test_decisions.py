@@ -13,8 +13,8 @@ from mcp.client.stdio import stdio_client
 import tessera
 from tessera.changes.change import Work
 from tessera.changes.events import Submitted
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.purposes import FOR_PERSON, Purpose
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tests.server.running import serving
 from tests.team.joined.joined_agents import enqueue, ignores, machine, store  # noqa: F401
 

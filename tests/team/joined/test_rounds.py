@@ -7,8 +7,8 @@ import pytest
 from tessera.changes.change import Ending, Work
 from tessera.changes.events import Merged, SentBack, Stopped, Submitted
 from tessera.changes.stored import Landed
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.canonical_json import json_text
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.team.lead.blocking_delegation import Delegation
 from tests.team.joined.joined_agents import machine, store  # noqa: F401
 

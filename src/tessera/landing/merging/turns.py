@@ -15,10 +15,10 @@ from typing import Final
 
 from tessera.changes.change import Phase
 from tessera.changes.lookups import all_changes
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.core.timestamps import instant_us
 from tessera.landing.lifecycle import team_tasks
 from tessera.library import Tessera

@@ -25,14 +25,13 @@ from tessera.changes import reading, records
 from tessera.changes.change import DELIVERED, RETURNED, Phase
 from tessera.changes.names import JOIN_KIND
 from tessera.changes.rows import RoundRow
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core import needs
 from tessera.core.canonical_json import canonical, json_text, receipt_hash
 from tessera.core.limits import INTEGER_MAX
 from tessera.core.models import raw
 from tessera.core.names import EFFECT_CLASSES, LANDING_QUEUE_SUFFIX
 from tessera.core.states import DONE, ENDED, INPUT, READY, STATES, WAITING
-from tessera.core.task_addresses import RECIPIENT
+from tessera.core.task_addresses import DEFAULT_LANDER, RECIPIENT
 from tessera.core.text import label_text
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.maintenance.entries import TaskEntry

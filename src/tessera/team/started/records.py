@@ -26,7 +26,7 @@ from tessera.core.documents import lenient
 from tessera.core.locations.repository_store import TEAM_CONSENT, Repository, repository_of
 from tessera.core.system.disk_writes import write_atomically
 from tessera.core.system.identity import host_name
-from tessera.core.task_addresses import reserved_address
+from tessera.core.task_addresses import LANDER_PREFIX, reserved_address
 from tessera.wake.presence import Process
 
 ANY: Final = "*"  # in place of a name, in the address of every agent
@@ -95,7 +95,7 @@ class Consent(msgspec.Struct, frozen=True):
 
     def lander(self, reviewer: str = "") -> str:
         """Return the recipient of the landings that a block or a program reviews, or that none does."""
-        return reserved_address(f"*lander.{reviewer}", self.team)
+        return reserved_address(LANDER_PREFIX + reviewer, self.team)
 
 
 class SupervisorReport(msgspec.Struct, frozen=True):

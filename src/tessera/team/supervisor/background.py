@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from tessera.changes.assignments import Delivery
 from tessera.changes.change import Phase
 from tessera.changes.models import StoredChange
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
 from tessera.core.limits import SECOND_US
 from tessera.core.locations import checkout_update
@@ -25,6 +24,7 @@ from tessera.core.names import TEAM_QUEUE
 from tessera.core.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.system.child_process import SupervisedProcess
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.repository import blockers

@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from tessera.changes.assignments import CHECK_KIND, DEFAULT_MERGE, Merge
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.errors import Forbidden, ScopeDenied, TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.landing.lifecycle import held_change, other_clones, team_tasks
 from tessera.landing.lifecycle.outcomes import Outcome
 from tessera.landing.merging import approvals, branch_check, destinations

@@ -20,11 +20,11 @@ from tessera.changes.change import Phase
 from tessera.changes.lookups import all_changes
 from tessera.changes.models import StoredChange
 from tessera.changes.names import LIMITS_QUEUE
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.core.errors import Forbidden, NotFound, TesseraError
 from tessera.core.grouping import group_by
 from tessera.core.names import TEAM_QUEUE
 from tessera.core.runtime import Runtime
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.core.timestamps import rfc3339
 from tessera.landing.lifecycle import other_clones
 from tessera.landing.review import unchecked

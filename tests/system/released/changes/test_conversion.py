@@ -12,9 +12,9 @@ import tessera
 from tessera.changes.change import Ending, Phase
 from tessera.changes.events import Merged, SentBack, Submitted
 from tessera.changes.stored import Landed
-from tessera.changes.transitions import DEFAULT_LANDER
 from tessera.cli.main import main
 from tessera.core.errors import StaleLease
+from tessera.core.task_addresses import DEFAULT_LANDER
 from tests.system.released.changes.old_team import (
     LANDED,
     LANDINGS,
