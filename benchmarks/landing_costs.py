@@ -64,15 +64,14 @@ class Trial:
         return f"{self.count('setup'):2} setups {self.count('check'):2} checks  {', '.join(self._outcomes())}"
 
     def _outcomes(self) -> list[str]:
-        if "fixes.landing" not in self.project.store.counts().queues:
-            return []
         outcomes = []
-        for task in self.project.store.tasks("fixes.landing", "done").tasks:
-            output = self.project.outputs(task.task_id)[-1]
-            if output["landed"]:
-                outcomes.append("landed (worth reading)" if "worth_reading" in output else "landed")
-            else:
-                outcomes.append("held" if "gates held" in output["why"] else "failed the check")
+        store = self.project.store
+        for listed in store.code_changes().changes:
+            found = store.code_change(listed.task.task_id)
+            reasons = (each.why for each in found.rounds if each.why)
+            outcomes += ["held" if "gates held" in why else "failed the check" for why in reasons]
+            if landed := found.change.landed:
+                outcomes.append("landed (worth reading)" if landed.worth_reading else "landed")
         return outcomes
 
 

@@ -29,7 +29,6 @@ GOAL_MS = 300
 REPEATS = 3
 TLS = ssl.create_default_context()  # shared, because creating one is slow
 QUEUE = large_store.QUEUES[0]
-CODING_QUEUES = [large_store.TEAM, f"{large_store.TEAM}.landing"]  # the least that shows the board
 # Query strings that make a page do different work.
 PERIODS = ("within=1h", "within=30d")
 VARIANTS = {
@@ -125,7 +124,7 @@ def main(size: str = "1000000", prefix: str = "/") -> None:
         for label, is_limited in (("admin key", False), ("key for one queue", True)):
             print(f"\n{label:72}status  first ms  repeat ms  CPU ms")
             for url in urls:
-                own = CODING_QUEUES if url.startswith("/admin/team") else [QUEUE]
+                own = [large_store.TEAM] if url.startswith("/admin/team") else [QUEUE]
                 queues = own if is_limited else None
                 status, first, _ = timed(service, queues, url)
                 _, repeat, cpu = map(
