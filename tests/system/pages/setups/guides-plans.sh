@@ -1,3 +1,4 @@
 . "$CHECKOUT/tests/system/pages/setups/shop.sh"
-scripted_agent "sh mktemp feature-XXXXXX"
+scripted_agent "sh mktemp feature-XXXXXX
+verdict approve"
 team
