@@ -35,6 +35,9 @@ END
 # The tutorial's set-up, after `scripted_agent`.
 team() { tessera team claude --yes > /dev/null 2>&1; }
 
+# For a scripted agent that cannot review. This leaves [review] as the last section.
+without_review() { printf '\n[review]\nby_default = false\n' >> swarm.toml; }
+
 # file_from PAGE NAME: saves a file that another page shows.
 file_from() {
     sed -n "/^# $2\$/,/^\`\`\`\$/p" "$CHECKOUT/docs/$1" | sed '$d' > "$2"
