@@ -78,7 +78,7 @@ class Assignment(Struct, frozen=True, omit_defaults=True):
     merge: Merge = field(default=DEFAULT_MERGE, name="change")
     runs_after_failures: bool = False  # it starts even if one of its dependencies has failed
     model: str = ""  # by the id that its recipient's program lists; default: the agent's own
-    keeps_branch: bool = False  # whoever reads its result decides whether the branch lands
+    keeps_branch: bool = False  # a workflow decides what follows, so it has no rounds or follow-ups
 
     @property
     def delivery(self) -> Delivery:

@@ -1,4 +1,4 @@
-"""What people are shown of a change. The lead's tools, the commands and the web UI only format `state_of`.
+"""What people are shown of a change. The commands and the web UI only format what `state_of` returns.
 
 The stored `Change` says who has it and how it has ended. `Facts` about its task add what it waits for, and
 whether it needs the user. `lookups.py` collects those facts through a store's API, and `loading.py` in one
