@@ -45,8 +45,8 @@ from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.system.identity import user_name
 from tessera.core.system.install_hints import HOW_TO_GET_POSTGRES
 from tessera.library import Tessera
-from tessera.maintenance import old_changes
 from tessera.queue import long_polling, task_traces
+from tessera.queue.state.lineages import has_old_chains
 from tessera.storage.port import HasInbox, LoopCapable
 
 if TYPE_CHECKING:
@@ -509,7 +509,10 @@ def _transport(url: str, runtime: Runtime, *, is_guarded: bool = False) -> Local
             transport = _d1_transport(url, runtime) if is_d1(url) else _sqlite_transport(url, runtime)
         with ExitStack() as on_error:
             on_error.callback(transport.close)
-            old_changes.convert(transport.engine)
+            if transport.engine.read(has_old_chains):
+                from tessera.maintenance import old_changes  # deferred: few stores need it, and only once
+
+                old_changes.convert(transport.engine)
             on_error.pop_all()
         return transport
     except Unavailable as error:

@@ -1078,6 +1078,19 @@ select count(*) as value from lanes a cross join json_each(:states) s on true
 where (:kind::text is null or a.kind = :kind) and (:effect::bigint is null or a.effect = :effect)
   and (:queues::text is null or a.queue in (select value::bigint from json_each(:queues)));
 
+-- name: has_old_chains
+-- row: Scalar
+-- 1 if a conversion is unfinished, or a landing in the old format is newer than the last conversion. Only the newest
+-- task of each state is read. A workflow's landing has a parent. An unfinished import converts its own tasks.
+select count(*) as value from meta m
+where m.name in ('converting_after', 'converted_until')
+  and (m.name = 'converting_after' or exists (
+    select 1 from queues q cross join lanes l on l.queue = q.queue and l.kind = 'land'
+      cross join (select 0 as state union all select 1 union all select 2 union all select 3 union all select 4) s on true
+      cross join tasks t on t.serial = (select max(n.serial) from tasks n where n.lane = l.lane and n.state = s.state)
+    where q.name like '%.landing' and t.serial > m.value and t.parent is null and t.requeued_from is null))
+  and not exists (select 1 from queues q where q.paused > 1 and q.name like '%.landing');
+
 -- name: lineages_of
 -- row: Member
 -- Get the lineages of the tasks in `serials` (a JSON array), oldest first. Omits tasks that were never requeued.

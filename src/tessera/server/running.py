@@ -24,6 +24,7 @@ from tessera.core.system.asyncio_waits import cancel_all, wait_until_set
 from tessera.maintenance import old_changes
 from tessera.queue.schedules import slot_clock
 from tessera.queue.schedules.rows import SlotClock
+from tessera.queue.state.lineages import has_old_chains
 from tessera.search import indexing
 from tessera.server.service import Service, ServiceParts
 from tessera.server.telemetry.request_log import RequestLog
@@ -56,7 +57,8 @@ async def open_store(parts: ServiceParts, stop: asyncio.Event) -> AsyncEngine | 
     while not stop.is_set():
         try:
             engine = parts.open_engine(asyncio.get_running_loop())
-            await old_changes.convert_on_loop(engine)
+            if await engine.read(has_old_chains):
+                await old_changes.convert_on_loop(engine)
             return engine
         except StoreStarting as error:
             if parts.runtime.elapsed_us() >= until_us:

@@ -11,39 +11,29 @@ Why: docs/decisions/backup-and-moving.md#old-changes-are-converted-once
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from tessera.core.runtime import Runtime
-    from tessera.storage.port import AsyncEngine, Engine, Transaction
+from tessera.core.runtime import Runtime
+from tessera.maintenance.old_changes.conversion import Page
+from tessera.queue.state.lineages import has_old_chains
+from tessera.storage.port import AsyncEngine, Engine, Transaction
 
 
 def convert(engine: Engine) -> None:
-    """Convert the old changes of a store that has just been opened, if it has any."""
-    has_more = engine.read(are_pending)
-    while has_more:
-        has_more = engine.submit(convert_next).result()
+    """Convert the old changes of a store that has just been opened."""
+    while engine.submit(convert_next).result():
+        pass
 
 
 async def convert_on_loop(engine: AsyncEngine) -> None:
-    """Convert the old changes of a store that a service has just opened, if it has any."""
-    has_more = await engine.read(are_pending)
-    while has_more:
-        has_more = await engine.submit(convert_next)
-
-
-def are_pending(tx: Transaction, runtime: Runtime) -> bool:
-    """Return True if the conversion is unfinished, or a team of 0.9 has added a landing since it ended."""
-    return bool(tx.one("has_old_changes").value)
+    """Convert the old changes of a store that a service has just opened."""
+    while await engine.submit(convert_next):
+        pass
 
 
 def convert_next(tx: Transaction, runtime: Runtime) -> bool:
     """Convert the next few changes. Return False if none were left."""
-    from tessera.maintenance.old_changes import conversion  # deferred: few stores need it, and only once
-
-    if not (tx.writable and are_pending(tx, runtime)):  # another process may have been faster
+    if not (tx.writable and has_old_chains(tx, runtime)):  # another process may have been faster
         return False
-    page = conversion.Page(tx)
+    page = Page(tx)
     page.write()
     runtime.crash_point("migrate.written")
     return bool(page.serials)

@@ -166,6 +166,11 @@ def successors(
     return replacements
 
 
+def has_old_chains(tx: Transaction, _runtime: object) -> bool:
+    """Return True if `maintenance/old_changes` has yet to join the stages of some coding tasks."""
+    return bool(tx.one("has_old_chains").value)
+
+
 def may_be_replaced(tx: Transaction, task: NamedTask) -> bool:
     """Return False if a task certainly has no successor. That of a done task can only be a change's."""
     if task.state == DONE:

@@ -5,7 +5,10 @@ from contextlib import closing
 import tessera
 from tessera.core.runtime import real_runtime
 from tessera.storage.d1.database import Database
+from tessera.storage.d1.migrate import statements_of
 from tessera.storage.d1.statements import BoundStatement
+from tessera.storage.dialects import migration_for_postgres, migration_for_sqlite
+from tessera.storage.sqlite.migrate import MIGRATIONS
 from tests.support import raw_sql
 
 QUEUE, LANDINGS = "tasks", "tasks.landing"
@@ -23,9 +26,16 @@ def execute(url, *statements):
             connection.execute(statement)
 
 
+def migrate(url):
+    """Repeat the migration that begins the conversion."""
+    script = (MIGRATIONS / "0058_old_changes.sql").read_text()
+    translate = migration_for_postgres if url.startswith("postgres") else migration_for_sqlite
+    execute(url, *statements_of(translate(script)))
+
+
 def upgraded(url):
     """Open a store as if its changes had just been written by 0.9."""
-    execute(url, "delete from migrations where version >= 58")
+    migrate(url)
     return tessera.open(url)
 
 

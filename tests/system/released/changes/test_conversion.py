@@ -20,7 +20,7 @@ from tests.system.released.changes.old_team import (
     LANDINGS,
     QUEUE,
     OldTeam,
-    execute,
+    migrate,
     upgraded,
     work_of,
 )
@@ -381,7 +381,7 @@ def test_a_running_team_of_0_9_lands_nothing_twice_and_loses_nothing(old, upgrad
 @pytest.mark.costly
 def test_a_killed_conversion_continues(old, path):
     expected = add_every_state(old)
-    execute(path, "delete from migrations where version >= 58")
+    migrate(path)
     command = [sys.executable, "-c", OPEN_IN_SMALL_STEPS, path]
 
     killed = subprocess.run(command, env=os.environ | {"TESSERA_CRASH_AT": "migrate.written:5"}, check=False)
@@ -397,7 +397,7 @@ def test_a_killed_conversion_continues(old, path):
 @pytest.mark.costly
 def test_a_service_converts_its_store(old, path):
     expected = add_every_state(old)
-    execute(path, "delete from migrations where version >= 58")
+    migrate(path)
     command = [sys.executable, "-m", "tessera", "serve", "--store", path, "--port", "0"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as service:
         service.stdout.readline()
