@@ -44,7 +44,9 @@ def test_a_person_accepts_work_without_a_report(project: Project, workers: Worke
 
     workers.work(program=AGENT)
 
-    assert [(output["answer"], output["files"]) for output in project.round_outputs("a")] == [("Added a.", ["a"])]
+    assert [(output["answer"], output["files"]) for output in project.round_outputs("a")] == [
+        ("Added a.", ["a"])
+    ]
 
 
 def test_markers_replace_the_tool(project: Project, workers: Workers) -> None:
@@ -89,7 +91,9 @@ def test_a_report_survives_a_killed_worker(project: Project, workers: Workers) -
 
     workers.work(program=AGENT)
 
-    assert [(output["answer"], output["files"]) for output in project.round_outputs("a")] == [("Added a.", ["a"])]
+    assert [(output["answer"], output["files"]) for output in project.round_outputs("a")] == [
+        ("Added a.", ["a"])
+    ]
 
 
 def test_an_outage_pauses_the_account(
