@@ -348,3 +348,13 @@ def test_every_move_is_tested() -> None:
     # These compute times, and are tested in `test_lease_deadlines.py` and `test_retry_delay.py`.
     public -= {"lease_deadlines", "expiry_after_heartbeat", "backoff_seconds", "backoff_us"}
     assert {name for name in public if not name.startswith("_") and name != "NewTask"} <= tested | {"failed"}
+
+
+def test_handed_on() -> None:
+    """A task that is handed on starts afresh, but still waits for its dependencies."""
+    failed = a_task(failures=2, last_error="no", due=NOW + 1, not_before=NOW + 1)
+    after = transitions.handed_on(failed, NOW, ends_park=False, voids=True)
+    assert (after.failures, after.last_error, after.due, after.not_before) == (0, None, None, None)
+    assert after.fencing_token == failed.fencing_token + 1
+    parked = a_task(state=WAITING, wait_reason=INPUT, pending_deps=1)
+    assert transitions.handed_on(parked, NOW, ends_park=True, voids=False).wait_reason == DEPENDENCIES

@@ -201,7 +201,7 @@ def _first_state(change_id: str, kind: str, brief: Any) -> Change:
 
 def _with_sources(tx: Transaction, landings: list[TaskRow], states: dict[int, Change]) -> dict[int, Change]:
     """Return the first states of workflows' landings, which have the work of the calls that they name."""
-    source_ids = sorted({source for task in landings if (source := states[task.serial].source)})
+    source_ids = sorted({source_id for task in landings if (source_id := states[task.serial].source)})
     named = tasks.tasks_by_id(tx, source_ids) if source_ids else {}
     calls = changes_of(tx, (row for row in named.values() if row.kind == CALL_KIND))
     by_id = {task_id: calls[row.serial] for task_id, row in named.items() if row.serial in calls}

@@ -368,8 +368,8 @@ class _ResourceRows:
 
     def __init__(self, tx: Transaction, tasks: Collection[TaskRow]) -> None:
         # One task for each distinct group. A task's `uses` lists its resources.
-        rows = [*tasks, *(replace(row, uses=routes.own_uses(row)) for row in tasks if row.own_uses)]
-        self._groups = list({(row.lane, row.priority, row.uses): row for row in rows if row.uses}.values())
+        users = [*tasks, *(replace(row, uses=routes.own_uses(row)) for row in tasks if row.own_uses)]
+        self._groups = list({(row.lane, row.priority, row.uses): row for row in users if row.uses}.values())
         names: defaultdict[int, set[str]] = defaultdict(set)
         for row in self._groups:
             names[row.queue].update(name for _, name in resources.marked(str(row.uses)))

@@ -220,10 +220,11 @@ class Succession:
                     self._old_links.append((link.prerequisite, waiter.serial))
                     self._link(_NewLink(waiter.task_id, new_id, is_child=0), is_pending=True)
         self._links.load_rows(dependency for dependency, _ in self._old_links)
+        members = self._links.lineages.members
         replaced = {  # a question can name any task of the dependency's lineage
-            (task.task_id, dependent)
+            (task_id, dependent)
             for dependency, dependent in self._old_links
-            for task in (rows[dependency], *self._links.lineages.members(dependency))
+            for task_id in (rows[dependency].task_id, *(each.task_id for each in members(dependency)))
         }
         for question in blocked_tasks.open_questions(tx, map(rows.__getitem__, self._waiters)):
             if (json.decode(question.subject or "{}").get("task"), question.serial) in replaced:
