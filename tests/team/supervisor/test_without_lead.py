@@ -110,7 +110,7 @@ def by_mcp(team, question_id, store):
 
 
 def by_another_lead(team, question_id, store):
-    team.lead().call("answer", question_id=question_id, answer="2026")
+    assert "Answered" in team.lead().call("answer", question_id=question_id, answer="2026")
 
 
 def by_python(team, question_id, store):
