@@ -3,8 +3,8 @@
 import pytest
 
 from tessera.api.untrusted import attributed
-from tessera.changes.calls import CALL
-from tessera.changes.names import RETURNED
+from tessera.changes.assignments import ASSIGNMENT
+from tessera.changes.change import RETURNED
 from tessera.core.text_tasks import own_words
 
 WORDS = "Fix the tax\n\n> It rounds down.\nSee tax.py."
@@ -18,7 +18,7 @@ WORDS = "Fix the tax\n\n> It rounds down.\nSee tax.py."
         {
             "do": f"{attributed('task', WORDS)}\n\nDo not change any file.",
             "report": True,
-            CALL: {"summary": "a"},
+            ASSIGNMENT: {"summary": "a"},
         },
         {"do": WORDS, RETURNED: {"why": "conflict"}, "forge_issue": {"number": 3}},
         {"title": "Fix the tax", "steps": ["> It rounds down.", {"hint": "See tax.py.", "password": "abc"}]},

@@ -34,7 +34,7 @@ class OperationData:
 
     def __post_init__(self) -> None:
         self.queue = self.service.queue(f"stage-{next(_numbers)}", max_attempts=1)
-        self.worker_key = self.service.key(queues=[self.queue])
+        self.worker_key = self.service.key(queues=[self.queue, f"{self.queue}.landing"])
 
     def ready(self) -> str:
         """Create a ready task."""

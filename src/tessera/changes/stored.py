@@ -215,17 +215,3 @@ def outcome_in(output: Any) -> Outcome | None:
             outcome: Outcome = msgspec.convert({"branch": "", "into": ""} | output, kind)
             return outcome
     return None
-
-
-def remains_of(outcome: Outcome | None) -> dict[str, Any]:
-    """Return the part of a landing's outcome that outlives it. It has no text of a person or an agent."""
-    match outcome:
-        case Landed():
-            return {"landed": outcome.landed, "into": outcome.into, "pushed_to": outcome.pushed_to}
-        case SentBack():
-            return {"sent_back_as": outcome.sent_back_as, "why": ""}
-        case Refused():
-            return {"why": ""}
-        case Accepted():
-            return {"accepted_by": None}
-    return {}
