@@ -589,8 +589,8 @@ class TitleRow(Row, frozen=True):
 class Member(Row, frozen=True):
     """One task in a lineage (chain of requeues).
 
-    `origin` is the serial (row number) of the lineage's first task. `holds_change` is 1 if it has the state of
-    a change that it has either delivered or not yet finished.
+    `origin` is the serial (row number) of the lineage's first task. `holds_change` is 1 if it has the state
+    of a change that it has either delivered or not yet finished.
     """
 
     origin: int
