@@ -14,7 +14,6 @@ import hashlib
 import json
 import os
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from fnmatch import fnmatchcase
 from pathlib import Path, PurePosixPath
 from typing import Any, Final, Literal, NamedTuple
@@ -33,7 +32,6 @@ ANY: Final = "*"  # in place of a name, in the address of every agent
 Worktree = Literal["read", "change"]
 TEAM_COMMAND: Final = "tessera team"
 _TEAM_ID_CHARS: Final = 6
-_NANOSECONDS_PER_US: Final = 1_000
 _NOT_ALLOWED: Final = (
     "No consent is stored for starting agents in this repository. To give it, run `tessera team`."
 )
@@ -241,7 +239,6 @@ class Records:
         self._trial = repository.state / "team-verification-trial.json"
         self._proposal = repository.state / "team-proposal.json"
         self._consent = repository.state / TEAM_CONSENT
-        self._exit = repository.state / "team.exited"
         self._supervisor = repository.state / "team-supervisor.json"
 
     def consent(self) -> Consent | None:
@@ -314,21 +311,12 @@ class Records:
         """Delete the report of a supervisor that exits."""
         self._supervisor.unlink(missing_ok=True)
 
-    def note_deliberate_exit(self) -> None:
-        """Record that the supervisor was asked to exit. The tasks that it has released are no decision."""
-        with suppress(OSError):
-            self._exit.touch()
-
-    def deliberate_exit_us(self) -> int:
-        """Return the time of the last `note_deliberate_exit`, or 0."""
-        return self._exit.stat().st_mtime_ns // _NANOSECONDS_PER_US if self._exit.exists() else 0
-
     def remove(self) -> None:
         """Withdraw the consent, and delete the other files."""
         for path in (
             self._consent,
             self._supervisor,
-            self._exit,
+            self.repository.state / "team.exited",  # of version 0.9
             self._proposal,
             self.limits,
             self.stopped,

@@ -97,8 +97,6 @@ class BackgroundSupervisor(Supervisor):
             with suppress(*self._TEMPORARY_ERRORS):
                 self._clean_up_after_all()
                 self._repository.branches.collect_garbage()
-            if signals.any_arrived():
-                self._records.note_deliberate_exit()
         if ending in (Ending.REPLACED, Ending.FINISHED):
             return False
         if ending is Ending.NEW_SETTINGS:

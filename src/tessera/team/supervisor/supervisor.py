@@ -221,10 +221,7 @@ def taken_over(root: Path, store_url: str, runtime: Runtime) -> Iterator[LeadTas
     with locked(records.lock):
         records.stopped.unlink(missing_ok=True)
         records.save(SupervisorReport(this_process(), is_on_demand=False))
-        try:
-            yield LeadTasks(records, consent, runtime, is_on_demand=False)
-        finally:
-            records.note_deliberate_exit()
+        yield LeadTasks(records, consent, runtime, is_on_demand=False)
 
 
 def stop_started_agents(directory: Path, number: signal.Signals) -> bool:
