@@ -391,9 +391,11 @@ def _permitted_sources(tx: Transaction, caller: Caller, request: Claim) -> Sourc
     for queue in queues:
         require_queue_access(caller, queue.name)
         reject_workspace_queue(queue.workspace_id)
-        if request.addresses and any(map(is_merge_worker, request.addresses)):
+    filters = _filters(caller, request)
+    if any(map(is_merge_worker, filters.addresses)):
+        for queue in queues:
             require_queue_access(caller, queue.name.removesuffix(LANDING_QUEUE_SUFFIX) + LANDING_QUEUE_SUFFIX)
-    return queues, _filters(caller, request)
+    return queues, filters
 
 
 def _filters(caller: Caller, request: Claim) -> Filters:

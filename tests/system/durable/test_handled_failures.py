@@ -20,7 +20,12 @@ from tests.system.durable.conftest import EVERYWHERE
 from tests.system.durable.invoices import Invoices
 
 RELEASES = {"0.4": "ce57eb98", "0.5": "0781d31c"}
-LATER_COLUMNS = [("tasks", "app_attempts", "integer"), ("queues", "pinned_settings", "text")]
+LATER_COLUMNS = [
+    ("tasks", "app_attempts", "integer"),
+    ("tasks", "own_uses", "text"),
+    ("workers", "only_addressed", "integer not null default 0"),
+    ("queues", "pinned_settings", "text"),
+]
 CONTINUATION = ["read 1", "parse", "delete"]
 D1 = pytest.param("d1", marks=[pytest.mark.external, pytest.mark.slow])
 
