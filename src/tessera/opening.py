@@ -14,8 +14,9 @@ import os
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from functools import cache
+from importlib import import_module
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO, Protocol
 
 from msgspec import structs
 
@@ -59,7 +60,6 @@ if TYPE_CHECKING:
     from tessera.storage.app_connections import AppInbox, InboxForTests
     from tessera.storage.port import AsyncEngine, Engine, LoopWrites, Verb
     from tessera.storage.transfer_tables import Source, Target
-    from tessera.team.started.autostart import AutoStart
 
 POLL_SECONDS = 0.1  # polling interval of an operation that waits
 D1_POLL_SECONDS = 1  # longer on D1, where every poll is a billed request
@@ -119,14 +119,27 @@ def _client(url: str, key: str | None, runtime: Runtime) -> Tessera:
     return client
 
 
-def auto_start_for(url: str, runtime: Runtime) -> AutoStart | None:
+class StartHook(Protocol):
+    """Starts the workers of a repository's team after a write that gives them something to do."""
+
+    def applies(self, caller: Caller, request: object) -> bool:
+        """Return True if the caller's write may give the team something to do."""
+
+    def after_request(self, store: Tessera, verb: str, ask: bytes) -> None:
+        """Follow up a successful request to a service."""
+
+    def start(self, store: Tessera) -> None:
+        """Start the workers if a task waits for them."""
+
+
+def auto_start_for(url: str, runtime: Runtime) -> StartHook | None:
     """Return the hook that starts the team of a store's repository, or None if no repository uses it."""
     repository = repository_store.using(url)
     if repository is None:
         return None
-    from tessera.team.started.autostart import AutoStart
-
-    return AutoStart(repository, runtime)
+    # The team is built on this module, so its hook is loaded as a plugin.
+    hook: StartHook = import_module("tessera.team.started.autostart").AutoStart(repository, runtime)
+    return hook
 
 
 def open_for_command(url: Where, *, key: str | None = None, runtime: Runtime | None = None) -> Tessera:
@@ -336,7 +349,7 @@ class LocalTransport:
         self._secret_sha256 = secret_sha256
         self._key_file = ""
         self.test_inbox: InboxForTests | None = None  # set for a temporary store
-        self.auto_start: AutoStart | None = None  # set if a repository uses the store
+        self.auto_start: StartHook | None = None  # set if a repository uses the store
         self._owner = structs.replace(OWNER, is_agent=is_agents_process())
 
     def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:

@@ -30,6 +30,7 @@ from tessera.core.runtime import Runtime
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
+    from tessera.opening import StartHook
     from tessera.storage.port import AsyncEngine, Verb
 
 RETRY_SECONDS: Final = 10  # after a failed start, so that a loop of requests does not repeat it each time
@@ -100,7 +101,7 @@ class AutoStart:
 class StartingEngine:
     """The engine of a service, with the hook after its writes."""
 
-    def __init__(self, engine: AsyncEngine, hook: AutoStart, open_store: Callable[[], Tessera]) -> None:
+    def __init__(self, engine: AsyncEngine, hook: StartHook, open_store: Callable[[], Tessera]) -> None:
         self._engine = engine
         self._hook = hook
         self._open_store = open_store

@@ -102,12 +102,10 @@ def _removed(store: Tessera, task_id: str) -> Earlier:
         landed = lenient.convert({"branch": ""} | outcome, Landed)
         has_no_commit = landed is None and bool(outcome)
         return replace(earlier, status=Status.UNCHANGED) if has_no_commit else replace(earlier, landed=landed)
-    if ending.state == "dead":
-        status, what = Status.FAILED, "failed"
-    elif outcome.get("ending") == Ending.REJECTED:
-        status, what = Status.REJECTED, "was rejected"
-    else:
-        status, what = Status.CANCELLED, "was cancelled"
+    status = Status.FAILED if ending.state == "dead" else Status.CANCELLED
+    if status is Status.CANCELLED and outcome.get("ending") == Ending.REJECTED:
+        status = Status.REJECTED
+    what = "failed" if status is Status.FAILED else f"was {status}"
     if ending.outcome is None and ending.task_id == task_id:
         detail = f"{what} once, and retention has left no record of whether it was retried"
         return replace(earlier, status=Status.UNKNOWN, detail=detail, holds=True)
