@@ -61,7 +61,9 @@ def test_status_judges_a_change_by_its_own_branch(lead, project):
 
     project.run("retry", lost, "-m", "Again.\n> write b b")
     until(lambda: "Landed in main (2)" in project.run("status"))
-    assert "not in branch" not in project.run("status")
+    status = project.run("status")
+    assert "Not in main" not in status
+    assert "2 landed, 1 not in branch" in status  # the job lists the lost change and its follow-up
 
 
 def test_the_web_ui_shows_where_landed_work_is(lead, team, project, tmp_path, monkeypatch):
