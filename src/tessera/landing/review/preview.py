@@ -169,7 +169,7 @@ def _title_and_summary(repository: Repository, candidate: Candidate, onto: str, 
     title = candidate.title
     if work.message:  # it describes all rounds, and the agent may have chosen its subject
         title = work.message.partition("\n")[0]
-        summary = body_of(work.message) or summary
+        summary = body_of(work.message)
     start = merged_bases.own_start(repository, candidate, onto)
     if edits := excerpts.changes_of_tests(gating.inspection_of(repository, candidate), start, tip):
         names = ", ".join(places([edit.finding(Rule.EXPECTATION) for edit in edits]))

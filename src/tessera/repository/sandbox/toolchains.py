@@ -13,7 +13,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-import tessera
+from tessera import core
 
 SYSTEM: Final = (
     *("/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32", "/etc", "/opt", "/sys"),
@@ -173,7 +173,7 @@ def gem_variables(env: Mapping[str, str], private_home: Path) -> dict[str, str]:
 
 @cache
 def _find(named: tuple[Path, ...], home: Path) -> list[Path]:
-    paths = [*map(Path, (*SYSTEM, sys.prefix, sys.base_prefix)), Path(tessera.__file__).parent]
+    paths = [*map(Path, (*SYSTEM, sys.prefix, sys.base_prefix)), Path(core.__file__).parents[1]]
     paths += [home / name for name in IN_HOME]
     for link in _links_in(_ALTERNATIVES):
         paths += [] if is_system(link.resolve()) else of_program(link, home)

@@ -25,7 +25,7 @@ from typing import Final
 
 import msgspec
 
-import tessera
+from tessera import opening
 from tessera.api.untrusted import quote
 from tessera.changes.assignments import Assignment, Merge
 from tessera.changes.git_history import reflog
@@ -246,7 +246,7 @@ def _run(
     url = repository_store.default_location(records.repository)
     key = key_files.read(consent.key_file) if consent.key_file and store_urls.is_service(url) else None
     env = {**os.environ, **store_environment(url, consent.key_file)}
-    with tessera.open(url, key=key, runtime=runtime) as store:
+    with opening.open(url, key=key, runtime=runtime) as store:
         return BackgroundSupervisor(records, store, env, say, runtime).run(signals)
 
 

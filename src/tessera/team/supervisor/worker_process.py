@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-import tessera
+from tessera import opening
 from tessera.core import awake_time, key_files
 from tessera.core.errors import TesseraError
 from tessera.core.runtime import Runtime, real_runtime
@@ -44,7 +44,7 @@ def main() -> None:
     runtime = real_runtime()
     try:
         with (
-            tessera.open(url, key=key_file and key_files.read(key_file), runtime=runtime) as store,
+            opening.open(url, key=key_file and key_files.read(key_file), runtime=runtime) as store,
             awake_time.without_pauses(runtime) as awake,
         ):
             _run(spec, store, store_environment(url, key_file), awake)

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
-import tessera
+from tessera import core
 from tessera.agent_programs.claude import CLAUDE
 from tessera.agent_programs.codex import CODEX
 from tessera.agent_programs.opencode import INLINE_SETTINGS, OPENCODE
@@ -38,7 +38,8 @@ _CODEX_SANDBOX: Final = "workspace-write"
 _OPENCODE_EDITS: Final = "edit *"  # a rule of `asking_opencode`
 Command = tuple[list[str], dict[str, str]]  # a command line and its additional environment variables
 _SEARCH_PATH: Final = (
-    *(Path(file).parents[1] for file in (tessera.__file__, msgspec.__file__)),  # editable or per-user
+    Path(core.__file__).parents[2],  # an editable installation
+    Path(msgspec.__file__).parents[1],  # or one for the user
     *map(Path, site.getsitepackages()),
 )
 _RUN: Final = (
