@@ -170,6 +170,11 @@ trust_level = "trusted"
         path.write_text(text)
         return path
 
+    def turn_review_off(self) -> None:
+        """Let changes land without a reviewer agent, for which the test's script has no verdict."""
+        settings = self.project / "swarm.toml"
+        settings.write_text(f"review.by_default = false\n{settings.read_text()}")
+
     def run(self, *argv: str, code: int = 0, seconds: float = 120, **env: str) -> str:
         """Run a command in the project, assert that it exits with `code`, and return its stdout."""
         result = subprocess.run(

@@ -49,6 +49,7 @@ def test_an_agent_in_a_team_reports_without_a_look_up(
     model.script = script
     home.env["TESSERA_PORT"] = "0"
     home.run("tessera", "init", *sandbox, "--count", "1", "--agent", program, "--check", "true")
+    home.turn_review_off()
     with tessera.open(home.project / "tessera.db") as store:
         store.define_queue("tasks")
         store.enqueue(queue="tasks", kind="code", brief={"text": text}, task_id="one")

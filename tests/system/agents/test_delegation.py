@@ -36,6 +36,7 @@ def test_claude_delegates_and_codex_does_the_work(home: Home, model: Model) -> N
     model.script_for = lambda request: working if "# Your task" in "".join(request.prompts) else delegating
     home.env["TESSERA_PORT"] = "0"
     home.run("tessera", "init", "--no-sandbox", "--count", "1", "--agent", "codex", "--check", "true")
+    home.turn_review_off()
     for client in ("claude", "codex"):  # the team's Codex must still get its own tools
         home.run("tessera", "mcp", "install", client, "--delegate", "--yes")
     home.start("tessera", "up")

@@ -44,6 +44,7 @@ def sandboxed(program: str, sandbox: str, *options: str) -> Iterator[Workers]:
         home.env |= {"TESSERA_PORT": "0", "DUMMY_SECRET": "leaked"}
         home.env["PATH"] += f":{RUNTIME_PROGRAMS}"
         home.run("tessera", "init", "--agent", program, "--count", "1", "--check", "true", *options)
+        home.turn_review_off()
         set_sandbox(home, SANDBOXES[sandbox])
         with tessera.open(str(home.project / "tessera.db")) as store:
             store.define_queue("tasks")

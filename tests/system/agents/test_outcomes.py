@@ -29,6 +29,7 @@ def workers(request: pytest.FixtureRequest) -> Iterator[Workers]:
         retries = "request_max_retries = 0\nstream_max_retries = 1\n"
         codex.write_text(codex.read_text().replace("wire_api", f"{retries}wire_api"))
         home.run("tessera", "init", "--agent", request.param, "--count", "1", "--check", "true")
+        home.turn_review_off()
         with tessera.open(str(home.project / "tessera.db")) as store:
             store.define_queue("tasks", max_attempts=1)
             home.start("tessera", "up")

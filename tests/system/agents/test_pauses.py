@@ -43,6 +43,7 @@ def test_a_task_lands_after_three_stopped_minutes(home: Home, model: Model) -> N
     home.env["TESSERA_PORT"] = "0"
     (home.project / "tasks.md").write_text("- [ ] Write two files\n")
     home.run("tessera", "init", "--agent", "claude", "--check", "true")
+    home.turn_review_off()
     workers = home.start("tessera", "up", "tasks.md", "--drain")
     until(is_halfway.is_set, "the first edit")
     with tessera.open(str(home.project / "tessera.db")) as store:

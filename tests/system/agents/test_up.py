@@ -91,6 +91,7 @@ def test_ten_tasks_become_ten_branches(home: Home, model: Model) -> None:
     home.env["TESSERA_PORT"] = "0"
     (home.project / "tasks.md").write_text(TASKS)
     home.run("tessera", "init", "--no-sandbox", "--agent", "claude", "--agent", "codex", "--check", CHECK)
+    home.turn_review_off()
     workers = home.start("tessera", "up", "tasks.md", "--drain")
     until((home.project / "tessera.db").exists, "the store")
     with tessera.open(str(home.project / "tessera.db")) as store:

@@ -55,6 +55,7 @@ def test_an_agent_has_its_tools_and_the_projects_settings(own_home: Home, tmp_pa
         home.run(
             "tessera", "init", "--no-sandbox", "--check", "true", "--count", "1", "--agent", *agent.split()
         )
+        home.turn_review_off()
         trusted = home.trust_worktree("live.claude-1") if agent == "claude --live" else set()
         store.define_queue("tasks")
         store.enqueue(queue="tasks", kind="code", brief={}, task_id="one")

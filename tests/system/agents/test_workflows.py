@@ -122,6 +122,7 @@ def test_a_migration_survives_kills_a_usage_limit_and_a_conflict(
     home.run("sh", "-c", "git add . && git commit -m 'Add the modules'")
     agents = ("--agent", "claude", "--agent", "codex", "--count", "1")
     home.run("tessera", "init", *agents, "--check", "! grep -s '<<<<' PORTED")
+    home.turn_review_off()
 
     def result() -> list[str]:
         return re.findall(r'^\[".*\]$', log.read_text(), re.MULTILINE)
@@ -190,6 +191,7 @@ def test_follow_ups_and_corrections_resume_the_conversation(own_home: Home, prog
     model.script_for = script_for
     priced = ("--model", "gpt-5.5") if program == "codex" else ()
     home.run("tessera", "init", "--agent", program, *priced, "--count", "1", "--check", "true")
+    home.turn_review_off()
 
     workflow = Path(__file__).with_name("conversation_workflow.py")
     result = json.loads(home.run("tessera", "up", "--app", f"{workflow}:converse").splitlines()[-1])
