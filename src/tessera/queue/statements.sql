@@ -1080,7 +1080,7 @@ where (:kind::text is null or a.kind = :kind) and (:effect::bigint is null or a.
 
 -- name: has_old_chains
 -- row: Scalar
--- 1 if a conversion is unfinished, or a landing in the old format is newer than the last conversion. Only the newest
+-- Return 1 if a conversion is unfinished, or an old landing is newer than the last conversion. Only the newest
 -- task of each state is read. A workflow's landing has a parent. An unfinished import converts its own tasks.
 select count(*) as value from meta m
 where m.name in ('converting_after', 'converted_until')

@@ -121,6 +121,7 @@ def test_tasks_land_without_questions(
         for name in programs
     )
     home.write("api/swarm.toml", SETTINGS.format(agents=agents, backend=backend, network=network))
+    home.turn_review_off()
     with tessera.open(str(home.project / "tessera.db")) as store:
         for program in programs:
             instructions, conversation = USERS_FILES[program]
