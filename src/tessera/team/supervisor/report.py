@@ -134,11 +134,14 @@ def read(
     if tasks is None:
         tasks = [task for queue in run.queues for task in task_status.of_queue(store, queue)]
     in_run = {task.change_id for task in tasks if run.includes(task)}
-    missing = run.missing - {task.change_id for task in tasks if task.change.followed_by}
+    continued = {task.change_id for task in tasks if task.change.followed_by}
+    missing = run.missing - continued
     chosen = [task for task in tasks if task.change_id in in_run or task.change_id in missing]
     rows = list(run.unstored)
     for row in rows_of(store, chosen, target, advice):
         is_missing = row.status in (Status.MISSING, Status.UNKNOWN)
+        if is_missing and row.task_id in continued:  # its follow-up has a row, and needs no second request
+            continue
         if is_missing and run.plan and row.task_id in run.listed:
             command = advice.command("up", *run.plan, "--rerun", row.task_id)
             rows.append(structs.replace(row, commands={RUN_AGAIN: command}))
