@@ -254,8 +254,8 @@ def test_incomplete_export_exits_1(cli, store, enqueue, tmp_path) -> None:
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [
-        ('"format":8', '"format":"8"', 'line 1: this export has format "8", but this version reads 1 to 8'),
-        ('"format":8', '"format":9', "upgrade Tessera"),
+        ('"format":9', '"format":"9"', 'line 1: this export has format "9", but this version reads 1 to 9'),
+        ('"format":9', '"format":10', "upgrade Tessera"),
         ('"weight":1', '"weight":"x"', "line 3: weight:"),
         ('"weight":1', '"colour":1', "line 3: Unknown field 'colour'"),
         ('"limits":[]', '"limits":[{"at_once":0}]', "line 3: at_once:"),
