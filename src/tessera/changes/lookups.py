@@ -108,7 +108,6 @@ def facts_of(store: Tessera, found: StoredChange) -> Facts:
     return Facts(task.state, questions, task.wait_reason, saved)
 
 
-def output_of(store: Tessera, task_id: str) -> dict[str, Any]:
-    """Read the fields of a task's output. Empty unless the task is done."""
-    output = next((result.output for result in store.results(task_id) if result.ok), None)
-    return output if isinstance(output, dict) else {}
+def output_of(store: Tessera, task_id: str) -> Any:
+    """Read a task's output. Return None unless the task is done."""
+    return next((result.output for result in store.results(task_id) if result.ok), None)

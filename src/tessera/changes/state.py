@@ -69,7 +69,6 @@ class Need(StrEnum):
 
 UNFINISHED: Final = (Status.BLOCKED, Status.WAITING, Status.TO_DO)
 FINISHED: Final = (Status.LANDED, Status.UNCHANGED, Status.KEPT)
-STOPPED: Final = (Status.FAILED, Status.REJECTED, Status.CANCELLED, Status.DISMISSED)
 _STATUS_OF: Final = {
     Ending.LANDED: Status.LANDED,
     Ending.UNCHANGED: Status.UNCHANGED,

@@ -12,13 +12,12 @@ from typing import Any, Final
 
 from tessera.changes import picks
 from tessera.changes.change import DELIVERED, Ending, Work
-from tessera.changes.lookups import find_change
+from tessera.changes.lookups import changes_among, find_change, output_of
 from tessera.changes.models import StoredChange
 from tessera.changes.names import JOIN_KIND
 from tessera.changes.stored import Landed
 from tessera.core.documents import lenient
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
-from tessera.core.limits import PAGE_MAX
 from tessera.landing.lifecycle.work import work_in
 from tessera.library import Tessera
 from tessera.queue.models import Outcome
@@ -63,7 +62,8 @@ def read(store: Tessera, outcomes: Sequence[Outcome]) -> list[Needed]:
     A join stands for its members, and competing attempts for the one that has landed. A change that was
     followed up is listed with its delivered follow-ups.
     """
-    changes = _changes_by_task(store, [each.task_id for each in outcomes if each.kind != JOIN_KIND])
+    task_ids = [each.task_id for each in outcomes if each.kind != JOIN_KIND]
+    changes = {task_id: stored for stored in changes_among(store, task_ids) for task_id in stored.task_ids}
     found: dict[str, Needed] = {}
     for outcome in outcomes:
         needed = Needed(outcome.task_id, outcome.state, _output(store, outcome), changes.get(outcome.task_id))
@@ -75,15 +75,6 @@ def read(store: Tessera, outcomes: Sequence[Outcome]) -> list[Needed]:
     return list(found.values())
 
 
-def _changes_by_task(store: Tessera, task_ids: Sequence[str]) -> dict[str, StoredChange]:
-    changes: dict[str, StoredChange] = {}
-    for first in range(0, len(task_ids), PAGE_MAX):
-        with suppress(*_UNREADABLE):
-            page = store.code_changes(task_ids=list(task_ids[first : first + PAGE_MAX]), limit=PAGE_MAX)
-            changes |= {task_id: stored for stored in page.changes for task_id in stored.task_ids}
-    return changes
-
-
 def _output(store: Tessera, outcome: Outcome) -> Any:
     """Return a task's output. A lease leaves out large ones."""
     is_left_out = outcome.output is None and outcome.output_sha256 is not None
@@ -92,7 +83,7 @@ def _output(store: Tessera, outcome: Outcome) -> Any:
 
 def _stored_output(store: Tessera, task_id: str) -> Any:
     with suppress(*_UNREADABLE):
-        return next((result.output for result in store.results(task_id) if result.ok), None)
+        return output_of(store, task_id)
     return None
 
 

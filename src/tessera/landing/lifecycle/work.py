@@ -11,9 +11,6 @@ import msgspec
 from tessera.changes.change import RETURNED, Work
 from tessera.changes.names import short_title
 from tessera.changes.reviews import diffs
-from tessera.core.errors import Forbidden, ScopeDenied
-from tessera.library import Tessera
-from tessera.queue.models import Outcome
 from tessera.repository.git.command import Git
 
 # Limits that keep an output below the store's 1 MiB. Those in bytes apply to the text as JSON.
@@ -22,24 +19,6 @@ DIFF_CHARS_MAX: Final = 200_000
 DIFF_BYTES_MAX: Final = 400_000
 FILES_BYTES_MAX: Final = 200_000
 COMMITS_MAX: Final = 100
-
-
-def output_of(store: Tessera, task: Outcome) -> Any:
-    """Return the output of a dependency or subtask.
-
-    A claim response includes small outputs inline. A larger output is read from the store.
-    """
-    if task.output is not None or task.output_sha256 is None:
-        return task.output
-    try:
-        return stored_output(store, task.task_id)
-    except (Forbidden, ScopeDenied):  # the task is in a queue that this key does not work on
-        return None
-
-
-def stored_output(store: Tessera, task_id: str) -> Any:
-    """Return a task's output from the store, or None if the task is not done."""
-    return next((result.output for result in store.results(task_id) if result.ok), None)
 
 
 def work_in(output: Any) -> Work | None:

@@ -8,16 +8,13 @@ Why: docs/decisions/coding-agents.md#a-workflow-owns-the-tasks-of-its-calls
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from msgspec.structs import replace
 
 from tessera.changes import stored
 from tessera.changes.change import Change, Ending
-from tessera.changes.lookups import find_change, output_of, unlanded_rounds
+from tessera.changes.lookups import changes_among, find_change, output_of, unlanded_rounds
 from tessera.changes.models import Round, StoredChange
 from tessera.changes.names import derived_id
-from tessera.core.errors import Forbidden, ScopeDenied
 from tessera.core.names import CALL_KIND
 from tessera.library import Tessera
 
@@ -67,6 +64,4 @@ def _next_id(store: Tessera, found: StoredChange) -> str | None:
 
 
 def _listed(store: Tessera, task_id: str) -> StoredChange | None:
-    with suppress(Forbidden, ScopeDenied):
-        return next(iter(store.code_changes(task_ids=[task_id]).changes), None)
-    return None
+    return next(changes_among(store, [task_id]), None)

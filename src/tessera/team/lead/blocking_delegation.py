@@ -114,8 +114,9 @@ class Delegation:
         progress = Progress(task_id, state_of(found.change, facts).status.value, found.has_ended)
         progress.reason = shortened(reason_of(found.task), TEXT_CHARS_MAX)
         output = latest_output(found) or output_of(self.store, found.task.task_id)
-        _add_answer(progress, output, offset)
-        _add_files(progress, output)
+        if isinstance(output, dict):
+            _add_answer(progress, output, offset)
+            _add_files(progress, output)
         if found.change.landed:
             self._add_landing(progress, tuple(found.task_ids), found.change.landed)
         elif publication := checkpoint_of(found).pull_request:
