@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from tessera.changes import stored
@@ -36,10 +37,22 @@ def find_change(store: Tessera, task_id: str) -> StoredChange | None:
 
 def newest_change(store: Tessera, task_id: str) -> StoredChange:
     """Return a task's change or, if that was followed up, its last follow-up."""
-    found = store.code_change(task_id)
-    while found.change.followed_by and (follow_up := find_change(store, found.change.followed_by)):
+    return with_follow_ups(store.code_change(task_id), partial(find_change, store))[-1]
+
+
+def with_follow_ups(found: StoredChange, find: Callable[[str], StoredChange | None]) -> list[StoredChange]:
+    """Return a change and then its follow-ups, oldest first. `find` looks one up by its id."""
+    changes = [found]
+    while found.change.followed_by and (follow_up := find(found.change.followed_by)):
+        changes.append(follow_up)
         found = follow_up
-    return found
+    return changes
+
+
+def predecessors(store: Tessera, found: StoredChange) -> list[StoredChange]:
+    """Return the changes that a change follows up, oldest first, unless retention has removed them."""
+    earlier = find_change(store, found.change.follows) if found.change.follows else None
+    return [*predecessors(store, earlier), earlier] if earlier else []
 
 
 def all_changes(store: Tessera, queue: str, **filters: Any) -> Iterator[StoredChange]:

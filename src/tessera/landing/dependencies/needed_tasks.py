@@ -8,11 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 from tessera.changes import picks
 from tessera.changes.change import DELIVERED, Ending, Work
-from tessera.changes.lookups import changes_among, find_change, output_of
+from tessera.changes.lookups import changes_among, find_change, output_of, with_follow_ups
 from tessera.changes.models import StoredChange
 from tessera.changes.names import JOIN_KIND
 from tessera.changes.stored import Landed
@@ -115,10 +116,6 @@ def _winner(store: Tessera, needed: Needed) -> Needed | None:
 
 def _with_follow_ups(store: Tessera, first: Needed) -> list[Needed]:
     """Return a task and its delivered follow-ups. If any has changed something, omit those that have not."""
-    tasks = [first]
-    stored = first.stored
-    while stored and stored.change.followed_by:
-        stored = find_change(store, stored.change.followed_by)
-        if stored and stored.change.ending in DELIVERED:
-            tasks.append(_of_change(store, stored))
+    follow_ups = with_follow_ups(first.stored, partial(find_change, store))[1:] if first.stored else []
+    tasks = [first, *(_of_change(store, each) for each in follow_ups if each.change.ending in DELIVERED)]
     return [each for each in tasks if each.ending is not Ending.UNCHANGED] or tasks[-1:]

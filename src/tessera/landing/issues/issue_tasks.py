@@ -18,7 +18,7 @@ import msgspec
 
 from tessera.changes import steering
 from tessera.changes.change import DELIVERED, Ending, Phase
-from tessera.changes.lookups import all_changes, find_change
+from tessera.changes.lookups import all_changes, find_change, with_follow_ups
 from tessera.changes.models import StoredChange
 from tessera.core.errors import NotFound
 from tessera.core.purposes import NoteKind
@@ -144,10 +144,7 @@ class IssueTasks:
         by_id = {each.change.change_id: each for each in all_changes(self._store, self._queue)}
         for found in by_id.values():
             if position := self._position_of(found):
-                changes = [found]
-                while follow_up := by_id.get(changes[-1].change.followed_by or ""):
-                    changes.append(follow_up)
-                yield position, changes
+                yield position, with_follow_ups(found, by_id.get)
 
     def _position_of(self, listed: StoredChange) -> tuple[int, int] | None:
         """Return the issue number and generation of a change, if it is an issue's task. This is cached."""

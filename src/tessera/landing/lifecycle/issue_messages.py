@@ -11,11 +11,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from tessera.changes.lookups import predecessors
 from tessera.changes.models import Round, StoredChange
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_pages
 from tessera.landing.lifecycle import agent_checkpoint
-from tessera.landing.lifecycle.origin import with_predecessors
 from tessera.library import Tessera
 from tessera.queue.models import Note
 from tessera.worker import Failed
@@ -67,7 +67,7 @@ def endless_dialogue() -> Failed:
 
 def _history(store: Tessera, found: StoredChange) -> tuple[list[Note], list[Round]]:
     """Return the issue's messages to a change and its predecessors, and their rounds."""
-    changes = with_predecessors(store, found)
+    changes = [*predecessors(store, found), found]
     messages = all_messages(store, (task_id for each in changes for task_id in each.task_ids))
     return list(filter(is_from_issue, messages)), [one for each in changes for one in each.rounds]
 

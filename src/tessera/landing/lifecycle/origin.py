@@ -15,8 +15,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from tessera.changes.lookups import find_change
-from tessera.changes.models import StoredChange
+from tessera.changes.lookups import find_change, predecessors
 from tessera.core.documents import lenient
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
@@ -74,19 +73,14 @@ def generation_of(source: Origin, change_id: str) -> int | None:
     return None
 
 
-def with_predecessors(store: Tessera, found: StoredChange) -> list[StoredChange]:
-    """Return the changes that a change follows up, oldest first, and then that change."""
-    earlier = find_change(store, found.change.follows) if found.change.follows else None
-    return [*with_predecessors(store, earlier), found] if earlier else [found]
-
-
 def replacement_of(store: Tessera, task_id: str) -> str | None:
     """Return the id of the next task of the same issue, or None. `task_id` may be any of a change's ids."""
     found = find_change(store, task_id)
     source = origin_in(found.task.brief) if found else None
     if found is None or source is None:
         return None
-    generation = generation_of(source, with_predecessors(store, found)[0].change.change_id)
+    changes = [*predecessors(store, found), found]
+    generation = generation_of(source, changes[0].change.change_id)
     if generation is None:
         return None
     next_id = task_id_for(source.repository, source.number, generation + 1)

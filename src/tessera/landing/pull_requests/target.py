@@ -15,6 +15,7 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
+from tessera.changes.lookups import predecessors
 from tessera.changes.problems import Kind
 from tessera.changes.stored import Awaited, Landed, Refused
 from tessera.core.limits import SECOND_US
@@ -247,7 +248,8 @@ def _is_issue_withdrawn(visit: Visit) -> bool:
         if origin.is_wanted(visit.forge.issue(source.number), settings.label):
             return False
     store = visit.context.store
-    changes = origin.with_predecessors(store, held(visit.context))
+    found = held(visit.context)
+    changes = [*predecessors(store, found), found]
     return not origin.withdrawn_at(store, (task_id for each in changes for task_id in each.task_ids))
 
 

@@ -37,15 +37,6 @@ DESCRIPTION_CHARS_MAX: Final = 2_500
 _LOG_FORMAT: Final = "--format=%s%x00%b%x00%(trailers)"
 
 
-def earlier_changes(store: Tessera, found: StoredChange) -> list[StoredChange]:
-    """Return the changes that a change follows up, oldest first."""
-    earlier = []
-    while found.change.follows and (before := find_change(store, found.change.follows)):
-        earlier.append(before)
-        found = before
-    return earlier[::-1]
-
-
 def summaries(found: StoredChange) -> str:
     """Return the final messages of all rounds, because a repair describes only itself."""
     answers = (str(output.get("answer") or "") for output in _outputs(found))

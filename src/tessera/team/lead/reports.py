@@ -11,7 +11,7 @@ from typing import Final
 from tessera.api.untrusted import quote
 from tessera.changes.change import REASONS, Ending, Phase
 from tessera.changes.git_history.branches import Branches
-from tessera.changes.lookups import checkpoint_of, find_change
+from tessera.changes.lookups import checkpoint_of, find_change, predecessors
 from tessera.changes.models import StoredChange
 from tessera.changes.problems import takes_answer
 from tessera.changes.reviews.verdicts import review_in
@@ -180,7 +180,7 @@ class Reports:
     def _ending(self, task: TaskView, found: StoredChange | None, first: int) -> str:
         store = self._store
         merge = merge_of(found)
-        earlier = change_reports.earlier_changes(store, found) if found and merge else []
+        earlier = predecessors(store, found) if found and merge else []
         commits = [
             (each.change.landed, self._branches.verdict(each)) for each in earlier if each.change.landed
         ]

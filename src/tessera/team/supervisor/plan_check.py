@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from tessera.changes.change import Ending, Phase
 from tessera.changes.git_history.landed import TaskIds
-from tessera.changes.models import StoredChange
+from tessera.changes.lookups import with_follow_ups
 from tessera.changes.state import Status
 from tessera.changes.stored import Landed
 from tessera.core.documents import lenient
@@ -78,11 +78,8 @@ def undone_items(
 
 def _landed(stored: matching.StoredTasks, task_id: str) -> Earlier | None:
     """Return the newest landing of a task and its follow-ups, or None while one of them is unfinished."""
-    changes: list[StoredChange] = []
     found = stored.changes.get(task_id)
-    while found:
-        changes.append(found)
-        found = stored.changes.get(found.change.followed_by or "")
+    changes = with_follow_ups(found, stored.changes.get) if found else []
     landings = [each for each in changes if each.change.ending is Ending.LANDED]
     if not (landings and changes[-1].has_ended):
         return None
