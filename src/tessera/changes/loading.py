@@ -14,6 +14,7 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.changes import problems, reading, stored
 from tessera.changes.change import LEFT_PLAN, Change, Phase
+from tessera.changes.lookups import calls_of
 from tessera.changes.names import JOIN_KIND
 from tessera.changes.reviews.verdicts import APPROVE
 from tessera.changes.state import FINAL_STAGES, Facts, Need, Stage, State, state_of
@@ -148,7 +149,7 @@ class Loader:
             self._keep(found.change, found.task, found.serials, found.task_ids, is_coding=True)
         plain = [row for row in unknown if row.serial not in changes and row.kind != JOIN_KIND]
         self._add_plain([row for row in plain if row.queue in self._others])
-        if calls := sorted({task_id for found in changes.values() for task_id in _calls_of(found.change)}):
+        if calls := sorted({task_id for found in changes.values() for task_id in calls_of(found.change)}):
             self.add(tasks.tasks_by_id(self.tx, calls).values())
 
     def changes(self) -> list[Loaded]:
@@ -159,7 +160,7 @@ class Loader:
         for each in sorted(set(self.by_serial.values()), key=lambda each: each.serials[0]):
             if each.change.ending in LEFT_PLAN or (kinds is not None and each.row.kind not in kinds):
                 continue
-            calls = _calls_of(each.change)
+            calls = calls_of(each.change)
             previous = dict.fromkeys(by_call[task_id] for task_id in calls if task_id in by_call)
             each.earlier = list(dict.fromkeys(part for other in previous for part in other.parts))
             for other in previous:
@@ -185,12 +186,6 @@ class Loader:
             loaded = Loaded(change, row, self._names[row.queue], serials, task_ids, is_coding)
             self.by_serial |= dict.fromkeys(serials, loaded)
             self.rows[row.serial] = row
-
-
-def _calls_of(change: Change) -> list[str]:
-    """Return the ids of the workflow's calls whose work a change lands or repairs."""
-    earlier = change.returned.tasks if change.returned else ()
-    return [*earlier, *([change.source] if change.source else [])]
 
 
 class Ask(Struct, frozen=True):

@@ -92,11 +92,21 @@ def landing_warning(found: StoredChange) -> str:
     )
 
 
+def calls_of(change: Change) -> list[str]:
+    """Return the ids of the workflow's calls whose work a change lands or repairs, oldest first."""
+    earlier = change.returned.tasks if change.returned else ()
+    return list(dict.fromkeys(filter(None, (*earlier, change.source))))
+
+
+def is_part_of_workflow(change: Change) -> bool:
+    """Return True for a workflow's call or landing. Only the workflow can give it another round."""
+    return change.assignment.keeps_branch or change.source is not None
+
+
 def unlanded_rounds(store: Tessera, found: StoredChange) -> list[Round]:
     """Return the rounds whose work lands with a change, oldest first. A workflow has a task for each."""
-    change = found.change
-    earlier = (*change.assignment.earlier, *(change.returned.tasks if change.returned else ()), change.source)
-    others = (find_change(store, task_id) for task_id in earlier if task_id)
+    earlier = (*found.change.assignment.earlier, *calls_of(found.change))
+    others = (find_change(store, task_id) for task_id in earlier)
     return [each for other in (*others, found) if other for each in other.rounds]
 
 

@@ -10,7 +10,7 @@ from msgspec import Struct
 from tessera.changes.change import REASONS
 from tessera.changes.git_history import landed
 from tessera.changes.git_history.reader import reader_of
-from tessera.changes.lookups import facts_of, landing_warning
+from tessera.changes.lookups import facts_of, is_part_of_workflow, landing_warning
 from tessera.changes.models import StoredChange
 from tessera.changes.state import Need, state_of
 from tessera.cli.common import text_layout
@@ -38,7 +38,7 @@ def with_stage(store: Tessera, found: StoredChange) -> ShownChange:
     verdict = _verdict(found)
     reason = REASONS.get(change.returned.cause) if change.returned and change.round else None
     redo = f'tessera retry {change.change_id} -m "COMMENT"'
-    may_redo = state.need is Need.RETRY and not (change.source or change.assignment.keeps_branch)
+    may_redo = state.need is Need.RETRY and not is_part_of_workflow(change)
     details = {
         # The task's attempts also count the merge worker's claims.
         "tried": text_layout.counted(round=change.round + 1, failure=found.task.failures),

@@ -61,10 +61,10 @@ def failed_retries(store: Tessera, task_ids: Iterable[str]) -> dict[str, str]:
 
 def hint_at_redo(store: Tessera, dead: Iterable[str]) -> None:
     """Suggest `tessera retry TASK -m COMMENT` for the first of some dead tasks that is a change."""
-    from tessera.changes.lookups import changes_among
+    from tessera.changes.lookups import changes_among, is_part_of_workflow
 
     for found in changes_among(store, list(dead)):
-        if not (found.change.assignment.keeps_branch or found.change.source):  # its workflow decides
+        if not is_part_of_workflow(found.change):
             task_id = found.change.change_id
             options.hint(f'To tell the agent what to do differently: tessera retry {task_id} -m "COMMENT"')
             return
@@ -72,7 +72,7 @@ def hint_at_redo(store: Tessera, dead: Iterable[str]) -> None:
 
 def advice_for_retry(store: Tessera, task_id: str) -> str | None:
     """Return advice for a task that a retry has skipped, or None if there is none."""
-    from tessera.changes.lookups import find_change
+    from tessera.changes.lookups import find_change, is_part_of_workflow
 
     try:
         found = find_change(store, task_id)
@@ -81,7 +81,7 @@ def advice_for_retry(store: Tessera, task_id: str) -> str | None:
         return None
     if task.state != "done":
         return None
-    if found and not (found.change.assignment.keeps_branch or found.change.source):
+    if found and not is_part_of_workflow(found.change):
         return f'To have it done again: tessera retry {found.change.change_id} -m "COMMENT"'
     return f"To run it again as a new task: tessera retry {task.task_id} --copy"
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from tessera.changes.change import LEFT_PLAN, Change, Ending, Phase
-from tessera.changes.lookups import all_changes, checkpoint_of, facts_of
+from tessera.changes.lookups import all_changes, calls_of, checkpoint_of, facts_of
 from tessera.changes.models import StoredChange
 from tessera.changes.state import UNFINISHED, Facts, State, Status, state_of, tally
 from tessera.changes.stored import Checkpoint, Landed
@@ -103,7 +103,7 @@ def of_queue(store: Tessera, queue: str, *, with_replaced: bool = False) -> list
     tasks = []
     continued = set[str]()
     for task in reversed(of_changes(store, sorted(changes, key=lambda each: each.task.created_at))):
-        calls = tuple(by_id[task_id] for task_id in _calls_before(task.change) if task_id in by_id)
+        calls = tuple(by_id[task_id] for task_id in calls_of(task.change) if task_id in by_id)
         own_call = by_id.get(task.change.source or "", task.stored)
         is_kept = task.change.ending is Ending.KEPT
         if not (is_kept and own_call.change.change_id in continued):
@@ -111,11 +111,6 @@ def of_queue(store: Tessera, queue: str, *, with_replaced: bool = False) -> list
         continued.update(call.change.change_id for call in calls)
     order = {each.change.change_id: number for number, each in enumerate(changes)}
     return sorted(tasks, key=lambda task: order[task.change_id])
-
-
-def _calls_before(change: Change) -> Iterable[str]:
-    earlier = change.returned.tasks if change.returned else ()
-    return dict.fromkeys(filter(None, (*earlier, change.source)))
 
 
 def of_changes(store: Tessera, changes: Sequence[StoredChange]) -> list[UserTask]:

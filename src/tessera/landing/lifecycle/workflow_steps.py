@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from tessera.changes import stored
 from tessera.changes.change import Change, Ending
-from tessera.changes.lookups import changes_among, find_change, output_of, unlanded_rounds
+from tessera.changes.lookups import calls_of, changes_among, find_change, output_of, unlanded_rounds
 from tessera.changes.models import Round, StoredChange
 from tessera.changes.names import derived_id
 from tessera.core.names import CALL_KIND
@@ -29,8 +29,8 @@ def newest(store: Tessera, task_id: str) -> StoredChange | None:
 
 def first_id(change: Change) -> str:
     """Return the id that the user knows a change's work by. In a workflow, that is its first call's."""
-    calls = change.returned.tasks if change.returned else ()
-    return calls[0] if calls else change.source or change.change_id
+    calls = calls_of(change)
+    return calls[0] if calls else change.change_id
 
 
 def landing_of(store: Tessera, call_id: str) -> StoredChange | None:
