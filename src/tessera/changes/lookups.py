@@ -16,6 +16,7 @@ from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_items
 from tessera.queue import cancel
+from tessera.queue.models import Question
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -121,12 +122,13 @@ def checkpoint_of(found: StoredChange) -> stored.Checkpoint:
     return lenient.convert(found.checkpoint, stored.Checkpoint) or stored.Checkpoint()
 
 
-def facts_of(store: Tessera, found: StoredChange) -> Facts:
-    """Read what `state_of` needs to know about a change's task."""
+def facts_of(store: Tessera, found: StoredChange, questions: Sequence[Question] | None = None) -> Facts:
+    """Read what `state_of` needs to know about a change's task. Pass its open `questions` if known."""
     task = found.task
     if found.has_ended:
         return Facts(task.state, is_dismissed=task.state == "dead" and task.cancel_reason is not None)
-    questions = store.questions(task.task_id, open=True).questions
+    if questions is None:
+        questions = store.questions(task.task_id, open=True).questions
     saved = checkpoint_of(found) if found.change.phase is Phase.LANDING else stored.Checkpoint()
     return Facts(task.state, questions, task.wait_reason, saved)
 

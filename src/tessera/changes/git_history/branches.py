@@ -52,6 +52,4 @@ class Branches:
         outcome = found.change.landed
         if outcome is None:
             return landed.NOT_RECORDED
-        ids = tuple(found.task_ids)
-        verdicts = landed.in_own_branches(self.git, {ids: outcome}, is_their_repository=True)
-        return verdicts.get(ids, landed.Verdict(outcome.landed))
+        return landed.in_own_branch(self.git, found.task_ids, outcome, is_their_repository=True)

@@ -10,7 +10,7 @@ Why: docs/decisions/coding-agents.md#landed-is-checked-against-git
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import cache, cached_property, lru_cache
 from pathlib import Path
@@ -129,6 +129,15 @@ def in_own_branches(
                         moved_to="" if branch == searchable[ids].into else branch
                     )
     return verdicts
+
+
+def in_own_branch(
+    git: Reader | None, task_ids: Sequence[str], landed: Landed, *, is_their_repository: bool = False
+) -> Verdict:
+    """Look for one change's work in the branch in which it landed. Trust the store if git cannot show it."""
+    ids = tuple(task_ids)
+    verdicts = in_own_branches(git, {ids: landed}, is_their_repository=is_their_repository)
+    return verdicts.get(ids, Verdict(landed.landed))
 
 
 def _applied_verdict(git: Reader, landed: Landed, branch: str, *, in_files: bool) -> Verdict:

@@ -35,7 +35,9 @@ def with_stage(store: Tessera, found: StoredChange) -> ShownChange:
     """Describe a change. Its landed work is checked against the repository of the current directory."""
     change = found.change
     state = state_of(change, facts_of(store, found))
-    verdict = _verdict(found)
+    verdict = (
+        landed.in_own_branch(reader_of(Path.cwd()), found.task_ids, change.landed) if change.landed else None
+    )
     reason = REASONS.get(change.returned.cause) if change.returned and change.round else None
     redo = f'tessera retry {change.change_id} -m "COMMENT"'
     may_redo = state.need is Need.RETRY and not is_part_of_workflow(change)
@@ -53,20 +55,11 @@ def with_stage(store: Tessera, found: StoredChange) -> ShownChange:
     return ShownChange(found.task, stage_word(landed.shown_stage(state.stage, verdict)), details)
 
 
-def _verdict(found: StoredChange) -> landed.Verdict | None:
-    outcome = found.change.landed
-    if outcome is None:
-        return None
-    ids = tuple(found.task_ids)
-    return landed.in_own_branches(reader_of(Path.cwd()), {ids: outcome}).get(ids)
-
-
 def _work_text(found: StoredChange, verdict: landed.Verdict | None) -> str | None:
     outcome = found.change.landed
-    if outcome is None:
+    if outcome is None or verdict is None:
         work = found.change.unlanded_work
         return f"not landed, on the branch {work.branch}" if work and work.branch else None
-    verdict = verdict or landed.Verdict(outcome.landed)
     if verdict.commit is None:
         return verdict.detail
     if outcome.is_uncommitted:

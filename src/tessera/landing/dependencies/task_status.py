@@ -12,11 +12,11 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 
-from tessera.changes.change import LEFT_PLAN, Change, Ending, Phase
-from tessera.changes.lookups import all_changes, calls_of, checkpoint_of, facts_of
+from tessera.changes.change import LEFT_PLAN, Change, Ending
+from tessera.changes.lookups import all_changes, calls_of, facts_of
 from tessera.changes.models import StoredChange
 from tessera.changes.state import UNFINISHED, Facts, State, Status, state_of, tally
-from tessera.changes.stored import Checkpoint, Landed
+from tessera.changes.stored import Landed
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.grouping import group_by
 from tessera.core.names import LANDING_QUEUE_SUFFIX
@@ -125,13 +125,9 @@ def of_changes(store: Tessera, changes: Sequence[StoredChange]) -> list[UserTask
     for found in changes:
         task = found.task
         blockage = blockages.get(task.task_id)
-        if found.has_ended:
-            facts = facts_of(store, found)
-        else:
-            # Only the direct dependent of a failed task has a question about it.
-            asked = questions.get(task.task_id) or ([blockage.question] if blockage else [])
-            saved = checkpoint_of(found) if found.change.phase is Phase.LANDING else Checkpoint()
-            facts = Facts(task.state, asked, task.wait_reason, saved)
+        # Only the direct dependent of a failed task has a question about it.
+        asked = questions.get(task.task_id) or ([blockage.question] if blockage else [])
+        facts = facts_of(store, found, asked)
         is_closed = task.state in ("done", "cancelled") or facts.is_dismissed
         tasks.append(
             UserTask(found, facts, blockage, None if is_closed else pull_request_state.link_of(found))

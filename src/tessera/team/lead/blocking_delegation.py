@@ -118,16 +118,15 @@ class Delegation:
             _add_answer(progress, output, offset)
             _add_files(progress, output)
         if found.change.landed:
-            self._add_landing(progress, tuple(found.task_ids), found.change.landed)
+            self._add_landing(progress, found.task_ids, found.change.landed)
         elif publication := checkpoint_of(found).pull_request:
             progress.pull_request = publication.record.link
         if not progress.finished:
             self._add_wait(progress, found, facts)
         return progress
 
-    def _add_landing(self, progress: Progress, task_ids: tuple[str, ...], outcome: stored.Landed) -> None:
-        verdicts = landed.in_own_branches(self.git, {task_ids: outcome})
-        verdict = verdicts.get(task_ids, landed.Verdict(outcome.landed))
+    def _add_landing(self, progress: Progress, task_ids: list[str], outcome: stored.Landed) -> None:
+        verdict = landed.in_own_branch(self.git, task_ids, outcome)
         progress.status = verdict.status.value
         progress.reason = verdict.detail
         progress.commit = verdict.commit
