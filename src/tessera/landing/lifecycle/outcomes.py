@@ -11,6 +11,8 @@ from typing import Any
 from msgspec import Struct
 
 from tessera.changes.change import Cause
+from tessera.changes.reviews import questions
+from tessera.changes.reviews.verdicts import Review
 from tessera.changes.stored import Accepted, Landed, Record, Refused
 from tessera.core.purposes import Purpose, Subject
 
@@ -34,6 +36,12 @@ class NeedsApproval(Struct, frozen=True):
     subject: Subject
     answer_schema: dict[str, Any] | None = None  # default: "allow" or "refuse"
     notice: str = ""  # printed in place of the question
+
+
+def needs_review(review: Review, notice: str) -> NeedsApproval:
+    """Return the outcome that asks a person for their verdict on `review`."""
+    text = questions.text_for(review)
+    return NeedsApproval(text, "review", questions.subject_for(review), questions.schema_for(review), notice)
 
 
 class Postponed(Struct, frozen=True):

@@ -291,7 +291,7 @@ class MergeQueue:
                     awaits_person = candidate.awaits_approval()
                     is_alone = (
                         awaits_person
-                        or rival_attempts.group_of(candidate)
+                        or candidate.change.contest
                         or candidate in self._suspects
                         or gating.must_be_alone(self._repository, candidate, tip, added)
                     )

@@ -29,7 +29,6 @@ from tessera.core.text.safe_text import shortened
 from tessera.core.timestamps import instant_us
 from tessera.landing.lifecycle import checkpoint, workflow_steps
 from tessera.landing.lifecycle.outcomes import Postponed
-from tessera.landing.merging import rival_attempts
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.schedule import Place, ahead_of
 from tessera.library import Tessera
@@ -71,7 +70,7 @@ class Repairs:
             own_place = replace(
                 own_place,
                 conflicts=_hashed(conflicts) | own_place.conflicts,
-                attempts=rival_attempts.group_of(candidate),
+                attempts=candidate.change.contest or "",
             )
             own_place = replace(
                 own_place, files=_hashed(candidate.output.get("files") or ()) | own_place.conflicts

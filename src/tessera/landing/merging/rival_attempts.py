@@ -14,22 +14,16 @@ from msgspec.structs import replace
 
 from tessera.changes import picks, steering
 from tessera.changes.change import DROPPED_REASON, Ending
-from tessera.changes.reviews import questions
 from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, AwaitsPerson
 from tessera.changes.stored import Advance
 from tessera.core.documents import lenient
 from tessera.core.errors import StaleLease
 from tessera.landing.lifecycle import checkpoint
-from tessera.landing.lifecycle.outcomes import NeedsApproval, Postponed
+from tessera.landing.lifecycle.outcomes import NeedsApproval, Postponed, needs_review
 from tessera.landing.merging.candidate import Candidate
 from tessera.repository.git.command import Git
 
 RIVAL_SECONDS: Final = 2  # until an attempt looks again whether a rival has landed
-
-
-def group_of(candidate: Candidate) -> str:
-    """Return what a branch has in common with its rivals, or "" if it is not an attempt."""
-    return candidate.change.contest or ""
 
 
 def drop_if_overtaken(git: Git, candidate: Candidate, base: str) -> Postponed | None:
@@ -66,10 +60,4 @@ def confirm_pick(candidate: Candidate) -> NeedsApproval | Postponed | None:
     review = replace(review, phase=AwaitsPerson())
     checkpoint.save(context, CHECKPOINT_KEY, review)
     notice = f"not landed, because {picked} was picked later: {candidate.title}"
-    return NeedsApproval(
-        questions.text_for(review),
-        "review",
-        questions.subject_for(review),
-        questions.schema_for(review),
-        notice,
-    )
+    return needs_review(review, notice)

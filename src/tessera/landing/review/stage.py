@@ -45,7 +45,7 @@ from tessera.core.paging import all_items
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened
 from tessera.landing.lifecycle import checkpoint, held_change
-from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed
+from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed, needs_review
 from tessera.landing.lifecycle.work import fitted
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
@@ -291,13 +291,7 @@ class ReviewStage:
         notice = f"needs review: {shortened(candidate.title, 100)} ({review.diff.size}): {command}"
         if review.why_person:
             notice += f"\n{one_line(review.why_person)}"
-        return NeedsApproval(
-            questions.text_for(review),
-            "review",
-            questions.subject_for(review),
-            questions.schema_for(review),
-            notice,
-        )
+        return needs_review(review, notice)
 
     def _objection(self, candidate: Candidate, review: Review) -> Refused | NeedsChanges | None:
         """Return `Refused` if a person rejected this commit, or `NeedsChanges` if they asked for changes.

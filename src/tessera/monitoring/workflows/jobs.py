@@ -157,10 +157,9 @@ class Job:
 
     def _with_attempt(self, node: TeamTask, loaded: Loaded) -> TeamTask:
         """Add what the user compares, if a task is a competing attempt. Only its newest round counts."""
-        attempts = loaded.change.assignment.merge.attempts
-        if loaded.change.change_id not in attempts:
+        if not loaded.change.contest:
             return node
-        node = replace(node, attempt_of=attempts[0])
+        node = replace(node, attempt_of=loaded.change.contest)
         landing = self.current_landing(loaded)
         if landing is None or (review := landing.review) is None:
             return node

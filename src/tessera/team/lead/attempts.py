@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from tessera.changes import picks
 from tessera.changes.assignments import Assignment
 from tessera.changes.change import Ending
 from tessera.changes.models import StoredChange
@@ -82,7 +83,7 @@ def require_not_lost(store: Tessera, found: StoredChange) -> None:
     """Raise `InvalidState` for an attempt that can no longer land."""
     if found.change.ending is not Ending.DROPPED:
         return
-    rivals = store.code_changes(task_ids=list(found.change.assignment.merge.attempts)).changes
+    rivals = picks.rivals(store, found.change)
     winners = (each.change.change_id for each in rivals if each.change.ending is Ending.LANDED)
     raise InvalidState(
         "the user has picked another attempt, so this one cannot land",
