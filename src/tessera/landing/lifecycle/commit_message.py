@@ -246,9 +246,7 @@ def cause_of(change: Change, of_round: Round) -> str | None:
     """Return the `Cause` of one of a change's rounds, or None if that began new work."""
     causes = change.returned.causes if change.returned else ()
     later_rounds = change.round - of_round.number
-    if later_rounds < len(causes):
-        return causes[-1 - later_rounds]
-    return Cause.MERGE_QUEUE if of_round.number else None  # earlier releases recorded no causes
+    return causes[-1 - later_rounds] if later_rounds < len(causes) else None
 
 
 def _resolves_conflicts(store: Tessera, found: StoredChange, of_round: Round) -> bool:

@@ -95,10 +95,7 @@ class Candidate:
     def causes(self) -> tuple[str, ...]:
         """The reasons why this work was returned to its agent for changes, one per earlier round."""
         returned = self.change.returned
-        if returned is None:
-            return ()
-        # Earlier releases counted the rounds without recording their causes.
-        return (Cause.MERGE_QUEUE,) * (self.change.round - len(returned.causes)) + returned.causes
+        return returned.causes if returned else ()
 
     def subtask_ids(self) -> list[str]:
         """Return the ids of the subtasks whose work lands with it: those of all of a workflow's calls."""
