@@ -19,7 +19,7 @@ from tessera.changes.change import Ending, Phase
 from tessera.changes.loading import Loaded, Loader, Position, Positions, by_serial
 from tessera.changes.lookups import phase_at
 from tessera.changes.models import Round
-from tessera.changes.names import author_name, short_title
+from tessera.changes.names import author_name, short_title, with_landing_queues
 from tessera.changes.reviews.verdicts import Review
 from tessera.changes.rows import Spending
 from tessera.changes.state import FINAL_STAGES, Need, Stage
@@ -29,7 +29,6 @@ from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
 from tessera.core.grouping import group_by
 from tessera.core.limits import SHOWN_CHARS_MAX
-from tessera.core.names import LANDING_QUEUE_SUFFIX
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE, FAILED, LEASED
 from tessera.core.task_addresses import SENDER, agent_name
@@ -155,7 +154,7 @@ def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) 
     is_complete = not queues or loader.add_queues(queues)
     positions = Positions(loader)
     columns: dict[Stage, list[tuple[Loaded, Position]]] = {stage: [] for stage in Stage}
-    names = {*queues, *(name + LANDING_QUEUE_SUFFIX for name in queues)}
+    names = with_landing_queues(queues)
     changes = [each for each in positions.changes if each.queue in names]
     for each in changes:
         position = positions.of(each)

@@ -15,12 +15,12 @@ from tessera.access.grants import Caller
 from tessera.changes import problems, reading, stored
 from tessera.changes.change import LEFT_PLAN, Change, Phase
 from tessera.changes.lookups import calls_of
-from tessera.changes.names import JOIN_KIND
+from tessera.changes.names import JOIN_KIND, with_landing_queues
 from tessera.changes.reviews.verdicts import APPROVE
 from tessera.changes.state import FINAL_STAGES, Facts, Need, Stage, State, state_of
 from tessera.core.canonical_json import json_text
 from tessera.core.documents import lenient
-from tessera.core.names import LANDING_KIND, LANDING_QUEUE_SUFFIX
+from tessera.core.names import LANDING_KIND
 from tessera.core.redaction import redact
 from tessera.core.states import (
     CANCELLED,
@@ -103,7 +103,7 @@ class Loader:
         self.by_serial: dict[int, Loaded] = {}  # by that of any of its tasks
         self._caller = caller
         self._others = others
-        names = {*self.queues, *(name + LANDING_QUEUE_SUFFIX for name in self.queues)}
+        names = with_landing_queues(self.queues)
         self._names = {
             row.queue: row.name
             for row in tasks.visible_queues(tx, caller)
@@ -115,7 +115,7 @@ class Loader:
 
         If there are too many, the oldest unfinished tasks and the newest finished tasks are loaded.
         """
-        names = {*queues, *(name + LANDING_QUEUE_SUFFIX for name in queues)}
+        names = with_landing_queues(queues)
         numbers = [number for number, name in self._names.items() if name in names]
         rows: list[TaskRow] = []
         is_complete = True

@@ -30,6 +30,11 @@ def derived_id(prefix: str, task_id: str) -> str:
     return f"{prefix}:{hashlib.sha256(task_id.encode()).hexdigest()}"
 
 
+def with_landing_queues(teams: Collection[str]) -> set[str]:
+    """Return the names of these teams' queues, and of those in which their workflows land work."""
+    return {*teams, *(name + LANDING_QUEUE_SUFFIX for name in teams)}
+
+
 def helper_queues(teams: Collection[str]) -> set[str]:
     """Return the names of the queues in which these teams keep their own tasks, as opposed to the user's."""
     return {name + suffix for name in teams for suffix in (LANDING_QUEUE_SUFFIX, POLLING_QUEUE_SUFFIX)}

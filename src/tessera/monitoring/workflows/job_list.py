@@ -16,9 +16,9 @@ from msgspec import Struct
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.changes.loading import Loader, Positions, coding_queues
+from tessera.changes.names import with_landing_queues
 from tessera.changes.state import Need
 from tessera.core.canonical_json import json_text
-from tessera.core.names import LANDING_QUEUE_SUFFIX
 from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import DEPTH, ORIGIN
 from tessera.core.text.label_text import value_of
@@ -96,7 +96,7 @@ def _waiting_tasks(tx: Transaction, caller: Caller) -> tuple[dict[str, str], boo
     visible = tasks.visible_queues(tx, caller)
     queues = {row.name: row.queue for row in visible if grants.sees_queue(caller, row.name)}
     teams = coding_queues(tx, caller)
-    names = {*teams, *(name + LANDING_QUEUE_SUFFIX for name in teams)}
+    names = with_landing_queues(teams)
     rows = tx.all(
         "tasks_that_may_need_user",
         queues=json_text(sorted(queues.values())),
