@@ -165,7 +165,7 @@ class ForgeWorkers(Workers):
 
     def outcome(self, task_id: str) -> Json:
         """Return the result of a delivered task."""
-        return output_of(self._store, self.change(task_id).task.task_id)
+        return output_of(self._store, self.change(task_id).task.task_id) or {}
 
     def _define_queues(self) -> None:
         self._store.define_queue(QUEUE, coding_agents=True)
