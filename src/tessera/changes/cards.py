@@ -70,7 +70,7 @@ class _Brief(Struct, frozen=True):
 
 
 class Card(Struct, frozen=True):
-    """The summary of one user-added task on the team's kanban board.
+    """The summary of one change on the team's kanban board.
 
     Attributes:
         task_id: The id of the change.

@@ -188,7 +188,7 @@ class Checkpoint(Struct, frozen=True):
     saved_review: dict[str, Any] | None = field(default=None, name="review")
     pull_request: Publication | None = None
     advance: Advance | None = None
-    lands_after: str = ""  # the title of a branch with the same files, for which the landing has waited
+    lands_after: str = ""  # the title of a branch with the same files, for which the change has waited
     why_unreviewed: str = ""  # why the change has no reviewer agent
 
     @property
@@ -204,7 +204,7 @@ class Checkpoint(Struct, frozen=True):
 
     @property
     def pull_request_waits_for(self) -> Awaited | None:
-        """What the landing's pull request waits for, if it has one."""
+        """What the change's pull request waits for, if it has one."""
         return self.pull_request.waiting_for if self.pull_request else None
 
 

@@ -42,7 +42,7 @@ COMMIT_CHARS_MIN: Final = 7
 class Entry(Struct, frozen=True):
     """A row of `tessera review list`: one branch that is waiting for a person's review."""
 
-    task_id: str  # of the user's task
+    task_id: str  # the id of the change
     question_id: str
     queue: str
     summary: str
@@ -91,7 +91,7 @@ class Pending:
 
     @property
     def task_id(self) -> str:
-        """The id of the user's task that produced the branch, not of a later retry or revision."""
+        """The id of the change that produced the branch, not of a later retry."""
         return self.review.authors[0]
 
     def require_commit(self, commit: str | None) -> None:

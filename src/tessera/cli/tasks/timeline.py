@@ -489,7 +489,7 @@ def _entry_text(entry: Entry, queue: str) -> Renderable:
 
 
 def _output_summary(text: str) -> str:
-    """Summarize the JSON output of a coding or merge task, as in "landed in main as 5d1c0e7b9a3f".
+    """Summarize the JSON output of a change, as in "landed in main as 5d1c0e7b9a3f".
 
     Return the whole output of any other kind of task.
     """

@@ -1,6 +1,6 @@
-"""Hold a task back until the work of its dependencies is available to build on.
+"""Give a task the work of its dependencies, and explain what a failed one holds up.
 
-The store makes a task ready as soon as its dependencies have ended, even if they failed. Team workers are
-stricter. They postpone a task while a dependency is being merged, and ask a person what to do if a
-dependency has failed.
+The queue decides when a task may start. `needed_tasks` then reads what its dependencies have delivered,
+`earlier_work` merges any of that which the target branch lacks, and `own_change` keeps dropped commits out.
+`blocked` and `task_status` describe the waiting tasks for reports.
 """

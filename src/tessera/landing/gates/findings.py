@@ -97,7 +97,7 @@ class Verdict(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def verdict_in(saved: Any) -> Verdict:
-    """Return the verdict in a landing's checkpoint, or an empty one."""
+    """Return the verdict in the merge worker's checkpoint, or an empty one."""
     return msgspec.convert(saved.get(VERDICT_KEY, {}) if isinstance(saved, dict) else {}, Verdict)
 
 

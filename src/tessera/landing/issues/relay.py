@@ -386,7 +386,7 @@ def wake_landings(store: Tessera, task_id: str, announced: set[str]) -> bool:
 
 
 def _wake(store: Tessera, landing: TaskView) -> None:
-    """Make a landing run now: end its delay, or withdraw its request for a review."""
+    """Make a landing change run now: end its delay, or withdraw its request for a review."""
     if landing.state == "ready":
         with suppress(Forbidden, ScopeDenied):  # such a key's landings have short delays
             store.edit_tasks([landing.task_id], delay_seconds=0)

@@ -33,7 +33,7 @@ from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.schedule import Place, ahead_of
 from tessera.library import Tessera
 
-RECHECK_SECONDS: Final = 30.0  # for a waiting landing that is not recalled
+RECHECK_SECONDS: Final = 30.0  # for a waiting change that is not recalled
 RECALL_US: Final = SECOND_US
 UNCLAIMED_US: Final = 10 * SECOND_US  # how long a repair holds up others if no agent is running
 FILES_MAX: Final = 500  # of a place, so that it fits into a checkpoint
@@ -93,7 +93,7 @@ class Repairs:
         return bool(self._postponed) and self._runtime.elapsed_us() >= self._recall_at_us
 
     def recall(self) -> None:
-        """End the delays of the landings whose turn has come."""
+        """End the delays of the changes whose turn has come."""
         self._recall_at_us = self._runtime.elapsed_us() + RECALL_US
         is_advancing = cache(self._is_advancing)
         with self._lock:
@@ -101,7 +101,7 @@ class Repairs:
                 place = self._line.get(task_id)
                 if place and ahead_of(place, self._line.values(), is_advancing):
                     continue
-                # Without the right to edit tasks, the landing resumes when its delay ends.
+                # Without the right to edit tasks, the change resumes when its delay ends.
                 with suppress(Forbidden, NotFound, ScopeDenied):
                     state = self._store.task(landing_id).state
                     if state == "leased":
