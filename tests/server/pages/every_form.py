@@ -233,7 +233,7 @@ FORMS = [
          "was added", WORDS, BLANK),
     Form("team_task.html steer", CARD_ROUTE + "/tell", CARD, change("working"), "Send message",
          "Message sent", WORDS, BLANK),
-    Form("team_task.html steer", CARD_ROUTE + "/redo", CARD, change("landed"), "Redo", "will redo", WORDS,
+    Form("team_task.html steer", CARD_ROUTE + "/redo", CARD, change("landed"), "Redo", "follow-up", WORDS,
          BLANK),
     Form(BUTTON, CARD_ROUTE + "/accept", CARD, change("unchanged"), "Accept", "Accepted"),
     Form(BUTTON, CARD_ROUTE + "/refuse", CARD, change("unchanged"), "Refuse", "Refused"),
