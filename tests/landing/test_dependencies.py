@@ -35,6 +35,7 @@ class Gated(Scenario):
         super().__init__(store)
         self.started: list[str] = []
         self.messages: list[str] = []
+        self.before_check = self.before_parking = lambda: None
         self._check = DependencyCheck(WorkerSpec("w", ".", ("work",), lands=False), self.messages.append)
         self._worker = Worker(["work"], store, name="w")
         self._worker.handles()(self._agent)
@@ -43,7 +44,9 @@ class Gated(Scenario):
         if lease.kind == JOIN_KIND:
             return self._check.join(context)
         held_change.hold(context)
+        self.before_check()
         if obstacle := self._check.obstacle(context):
+            self.before_parking()
             return obstacle
         self.started.append(lease.task_id)
         return held_change.report(Submitted(None, lands=False), {"branch": None})
@@ -144,6 +147,42 @@ def test_a_task_that_was_ready_waits_for_the_requeue_and_its_landing(
     scenario.land(landing)
     scenario.work()
     assert scenario.started == ["b"]
+
+
+def retry_while_claimed(store: tessera.Tessera, moment: str, *, has_ended: bool) -> None:
+    def retry() -> None:
+        setattr(scenario, moment, lambda: None)
+        successor = scenario.finish(store.requeue("a"))
+        if has_ended:
+            scenario.land(successor)
+
+    scenario = Gated(store)
+    scenario.add("a")
+    scenario.add("b", depends_on=["a"])
+    scenario.fail("a")
+    setattr(scenario, moment, retry)
+
+    scenario.work()
+    if not has_ended:
+        assert (scenario.started, store.task("b").wait_reason) == ([], "dependencies")
+        scenario.land(store.task("a", follow=True).task_id)
+        scenario.work()
+
+    assert (scenario.started, store.questions(open=True).questions) == (["b"], [])
+    assert store.verify().findings == []
+
+
+@pytest.mark.parametrize("has_ended", [False, True])
+@pytest.mark.parametrize("moment", ["before_check", "before_parking"])
+def test_a_claimed_task_waits_for_a_retry_of_its_dependency(
+    store: tessera.Tessera, moment: str, has_ended: bool
+) -> None:
+    retry_while_claimed(store, moment, has_ended=has_ended)
+
+
+def test_a_claimed_task_waits_for_a_retry_on_postgres(dsn: str) -> None:
+    with tessera.open(dsn) as store:
+        retry_while_claimed(store, "before_parking", has_ended=False)
 
 
 def test_a_landing_is_awaited_without_any_claim(store: tessera.Tessera) -> None:

@@ -12,7 +12,7 @@ from tessera.core.limits import QUESTIONS_WITH_LEASE_MAX, REASON_BYTES_MAX
 from tessera.core.purposes import meaning_of
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
-from tessera.queue.lifecycle import handover, leases
+from tessera.queue.lifecycle import dependents, handover, leases
 from tessera.queue.models import Park, TaskView
 from tessera.queue.parking import input_schema, stored_questions
 from tessera.queue.rows import TaskRow
@@ -37,6 +37,8 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
     running = stored_jobs.running(tx, [task.serial])
     existing_id = None if schema is None else _open_question(tx, caller, task, request, schema)
     question_id = existing_id or runtime.new_id("q_")
+    needed_id = request.subject.get("task") if request.purpose == "dependency" else None
+    retry = dependents.missed_retry(tx, parked, question_id, needed_id) if needed_id else None
     runtime.crash_point("park.read")
 
     if schema is not None:
@@ -50,6 +52,8 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
         tx.write("insert_question", question_id=question_id, now=tx.now, **values)
     tasks.move(tx, task, parked, "parked", caller.key_id, park=parked.parks)
     stored_jobs.request_stop(tx, running, {task.serial: task}, caller.key_id)
+    if retry:
+        retry.write(tx)
     runtime.crash_point("park.written")
     return view
 

@@ -14,7 +14,7 @@ from tessera.core import needs
 from tessera.core.canonical_json import json_text
 from tessera.core.purposes import meaning_of
 from tessera.core.runtime import Runtime
-from tessera.core.states import ENDED, INPUT, READY, WAITING
+from tessera.core.states import ENDED, FAILED, INPUT, READY, WAITING
 from tessera.core.text import label_text
 from tessera.queue.parking import blocked_tasks
 from tessera.queue.rows import DependencyQuestion, TaskRow
@@ -51,6 +51,23 @@ def extension(tx: Transaction, old: TaskRow, new: NewTask) -> Relinking:
     return Relinking(tx, old, new, unstarted, keeps_old=True)
 
 
+def missed_retry(tx: Transaction, parked: TaskRow, question_id: str, dependency_id: str) -> Relinking | None:
+    """Plan that a task which is being parked for a failed dependency waits for its retry, if it has one.
+
+    A retry leaves running dependents alone, so it has not replaced the dependency in this task.
+    """
+    links = tx.all("dependencies_of", serial=parked.serial)
+    failed = next((row.serial for row in links if row.task_id == dependency_id and row.state in FAILED), None)
+    if failed is None:
+        return None
+    current = Lineages(tx, [failed]).current(failed)
+    rows = tasks.numbered(tx, {failed, current})
+    if rows[current].state in FAILED:
+        return None
+    asking = DependencyQuestion(question_id, parked.serial, parked.parks, None, None, None)
+    return Relinking(tx, rows[failed], rows[current], [parked], asking=asking)
+
+
 def _questions_about(
     tx: Transaction, old: TaskRow, dependents: Sequence[TaskRow]
 ) -> dict[int, DependencyQuestion]:
@@ -78,7 +95,9 @@ class Relinking:
         dependents: Sequence[TaskRow],
         *,
         keeps_old: bool = False,
+        asking: DependencyQuestion | None = None,
     ) -> None:
+        """`asking` is the only dependent's question about `old`, if that is not stored yet."""
         self._old = old
         self._new = new
         self._dependents = dependents
@@ -87,7 +106,7 @@ class Relinking:
         if isinstance(new, TaskRow):
             links = tx.all("dependents_of", serials=json_text([new.serial]))
             self._linked = {new.serial, *(link.dependent for link in links)}
-        self._questions = _questions_about(tx, old, dependents)
+        self._questions = {asking.serial: asking} if asking else _questions_about(tx, old, dependents)
 
     def write(self, tx: Transaction) -> None:
         """Change the links, and resume the tasks that were parked because of `old`."""

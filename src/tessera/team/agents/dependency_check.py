@@ -91,8 +91,11 @@ class DependencyCheck:
         store = context.store
         lease = context.lease
         failed = blocked.failure_of(store, dependency.task_id)
-        if failed is None:  # it has just been retried, so the store makes this task wait again
-            return Release(1)
+        subject = {"task": dependency.task_id}
+        if failed is None:  # the store withdraws this question, and makes the task wait for the retry
+            return Park(
+                "This task needs one that is being retried.", None, ANSWER_SCHEMA, "dependency", subject
+            )
         cause = blocked.describe(store, failed)
         was_landing = dependency.stored is not None and dependency.stored.change.phase is Phase.LANDING
         if lease.parent_id is not None and not was_landing:
@@ -106,8 +109,7 @@ class DependencyCheck:
             self._reported.add(dependency.task_id)
             self.say(f"blocked: {leased_title(context)}: {cause}. No task that needs it will start.{fix}")
         question = f'This task {cause}. Answer "{RUN}" to start it without that work.{fix}'
-        subject = {"task": dependency.task_id, **(FOR_SENDER if has_sender else {})}
-        return Park(question, None, ANSWER_SCHEMA, "dependency", subject)
+        return Park(question, None, ANSWER_SCHEMA, "dependency", subject | (FOR_SENDER if has_sender else {}))
 
 
 def _has_progressed(context: Context, found: StoredChange) -> bool:
