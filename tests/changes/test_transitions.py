@@ -5,7 +5,16 @@ from msgspec.structs import replace
 
 from tessera.changes.assignments import Assignment, Merge
 from tessera.changes.change import Cause, Change, Ending, Phase, Returned, Work
-from tessera.changes.events import Accepted, Merged, Overtaken, Redirected, SentBack, Stopped, Submitted
+from tessera.changes.events import (
+    Accepted,
+    Adopted,
+    Merged,
+    Overtaken,
+    Redirected,
+    SentBack,
+    Stopped,
+    Submitted,
+)
 from tessera.changes.stored import Landed, Record
 from tessera.changes.transitions import Cancel, Finish, FollowUp, Land, RunAgent, advance, restarted
 from tessera.errors import InvalidState
@@ -25,6 +34,7 @@ STATES = {
     "dropped": replace(LANDING, ending=Ending.DROPPED),
 }
 EVENTS = {
+    "adopted": Adopted("agents", "lander", "main", 7),
     "submitted": Submitted(WORK, lands=True),
     "kept": Submitted(WORK, lands=False),
     "answered": Submitted(None, lands=False),
@@ -44,6 +54,7 @@ BY_PEOPLE = {
     "withdrawn": (Ending.WITHDRAWN, Cancel),
 }
 BY_AGENTS = {
+    "adopted": (Phase.WORKING, RunAgent),
     "submitted": (Phase.LANDING, Land),
     "kept": (Ending.KEPT, Finish),
     "answered": (Ending.UNCHANGED, Finish),
@@ -52,7 +63,7 @@ DELIVERIES = {"merged": (Ending.LANDED, Finish), "accepted": (Ending.UNCHANGED, 
 TABLE = {
     "working": BY_PEOPLE | BY_AGENTS,
     "repairing": BY_PEOPLE | BY_AGENTS | {"overtaken": (Phase.LANDING, Land)},
-    "taken over": BY_PEOPLE | BY_AGENTS,
+    "taken over": BY_PEOPLE | BY_AGENTS | {"adopted": (Phase.TAKEN_OVER, RunAgent)},
     "landing": BY_PEOPLE | DELIVERIES | {"sent back": (Phase.WORKING, RunAgent)},
     "landing for a workflow": DELIVERIES
     | {"sent back": (Ending.KEPT, Finish), "withdrawn": (Ending.WITHDRAWN, Cancel)},
@@ -72,8 +83,20 @@ def test_every_event_in_every_state(state):
         except InvalidState:
             continue
         outcomes[name] = change.ending or change.phase, type(action)
-        assert change.round == STATES[state].round + isinstance(action, RunAgent)
+        assert change.round == STATES[state].round + (isinstance(action, RunAgent) and name != "adopted")
     assert outcomes == TABLE[state]
+
+
+@pytest.mark.parametrize(
+    ("named", "adopted"),
+    [(Merge(""), Merge("main", "lander", last_rename=7)), (Merge("own"), Merge("own", "lander"))],
+)
+def test_a_change_is_adopted_once_and_keeps_its_own_target(named, adopted):
+    change, action = advance(Change("a", Assignment(merge=named)), EVENTS["adopted"])
+
+    assert (change.assignment.merge, action) == (adopted, RunAgent("agents"))
+    with pytest.raises(InvalidState):
+        advance(change, EVENTS["adopted"])
 
 
 def test_later_rounds_keep_what_earlier_ones_have_collected():

@@ -1,4 +1,4 @@
-"""What can happen to a change. A worker reports the first four events under its lease."""
+"""What can happen to a change. A worker reports the first five events under its lease."""
 
 from __future__ import annotations
 
@@ -11,6 +11,15 @@ from tessera.changes.stored import Landed, Record
 
 class Event(Struct, frozen=True, tag_field="type", tag=str.lower, omit_defaults=True):
     """The base class of the events."""
+
+
+class Adopted(Event, frozen=True):
+    """A repository's team is about to start a change that names no merge worker, and keeps it from now on."""
+
+    recipient: str  # the address of its agents
+    lander: str  # the address of its merge worker
+    target: str  # the branch from which the agent starts, unless the change names one
+    last_rename: int | None = None  # see `Merge`
 
 
 class Submitted(Event, frozen=True):
@@ -69,4 +78,4 @@ class Stopped(Event, frozen=True):
     reason: str
 
 
-AnyEvent = Submitted | SentBack | Merged | Accepted | Redirected | Overtaken | Stopped
+AnyEvent = Adopted | Submitted | SentBack | Merged | Accepted | Redirected | Overtaken | Stopped

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from tessera.access.grants import Caller, may_start, reject_delegate, require_effect_class, sees_queue
 from tessera.changes import contests, reading, records, transitions
 from tessera.changes.change import DELIVERED, DROPPED_REASON, RETURNED, Cause, Change, Ending, Phase
-from tessera.changes.events import AnyEvent, Overtaken, Redirected, SentBack, Stopped, Submitted
+from tessera.changes.events import Adopted, AnyEvent, Overtaken, Redirected, SentBack, Stopped, Submitted
 from tessera.changes.models import AdvanceChange, Advanced, AskChanges, AskCodeChange, Changes, StoredChange
 from tessera.changes.names import derived_id
 from tessera.changes.reading import Found
@@ -119,7 +119,8 @@ def _apply(
 ) -> Advanced:
     """Record a request's event, and perform the step that follows from it."""
     change, action = step
-    recorded = [] if isinstance(action, FollowUp) else _recorded(tx, found, rounds, request, action)
+    keeps_rounds = isinstance(action, FollowUp) or isinstance(request.event, Adopted)
+    recorded = [] if keeps_rounds else _recorded(tx, found, rounds, request, action)
     planner = _Planner(tx, runtime, caller, found, change, request.fencing_token)
     planned = planner.plan(action, {row.number: row for row in (*rounds, *recorded)})
     runtime.crash_point("advance_code_change.read")

@@ -1,5 +1,6 @@
 """The life of a change, as one pure function: `advance(change, event)` returns its next state and an action.
 
+- A team adopts a change that any repository could take, which fixes its branch and its merge worker.
 - An agent works, and submits. The merge worker then lands the work, or sends it back for another round.
 - A person can redirect or stop an unfinished change in any phase. That ends its lease.
 - An ended change never reopens. To redirect a delivered one starts a follow-up, which is a new task.
@@ -19,6 +20,7 @@ from tessera.changes.assignments import Assignment
 from tessera.changes.change import DELIVERED, NO_WORK, Cause, Change, Ending, Phase, Returned, Work
 from tessera.changes.events import (
     Accepted,
+    Adopted,
     AnyEvent,
     Merged,
     Overtaken,
@@ -79,6 +81,8 @@ def advance(change: Change, event: AnyEvent) -> Step:
     if change.ending is not None:
         raise InvalidState(f"{change.change_id} has already ended: it is {change.ending}")
     match change.phase, event:
+        case Phase.WORKING | Phase.TAKEN_OVER, Adopted() if not change.assignment.merge.lander:
+            return _adopted(change, event), RunAgent(event.recipient)
         case Phase.WORKING | Phase.TAKEN_OVER, Submitted():
             return _submitted(change, event)
         case Phase.WORKING, Overtaken() if _has_own_pull_request(change):
@@ -105,6 +109,13 @@ def restarted(change: Change) -> Change:
 def _has_own_pull_request(change: Change) -> bool:
     """Return True if a change has a pull request, and no workflow decides when it lands."""
     return bool(change.returned and change.returned.pull_request) and not change.assignment.keeps_branch
+
+
+def _adopted(change: Change, event: Adopted) -> Change:
+    merge = replace(change.assignment.merge, lander=event.lander)
+    if not merge.target:
+        merge = replace(merge, target=event.target, last_rename=event.last_rename)
+    return replace(change, assignment=replace(change.assignment, merge=merge))
 
 
 def _submitted(change: Change, event: Submitted) -> Step:

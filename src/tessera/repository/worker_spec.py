@@ -45,4 +45,5 @@ class WorkerSpec(Struct, frozen=True):
     state: str = ""  # the state directory, in which a supervised worker logs
     drains: bool = False  # the command is meant to end by itself, perhaps with no person at hand
     addresses: tuple[str, ...] = ()  # it also takes the tasks that have one of these recipients
+    lander: str = ""  # the address of the merge worker for the changes that it adopts; see `Adopted`
     reviewers: dict[str, Agents] = {}  # of leads' changes, by the address of their merge worker

@@ -33,7 +33,7 @@ from tessera.cli.tasks.waiting_hints import (
 )
 from tessera.core import running_labels, text_tasks
 from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFound
-from tessera.core.names import NAME_PATTERN
+from tessera.core.names import NAME_PATTERN, TEAM_QUEUE
 from tessera.core.task_addresses import RECIPIENT
 
 if TYPE_CHECKING:
@@ -198,6 +198,8 @@ def enqueue(
     is_addressed = "recipient" in fields
     if is_addressed:
         fields["recipient"] = _recipient(store, fields["recipient"])
+    elif fields["queue"] == TEAM_QUEUE:
+        fields |= options.given(recipient=_own_agents())
     if file is None:
         task_ids = [_add(store, fields, creates_queue=creates_queue)]
         if options.wants_json() and not wait:
@@ -234,6 +236,14 @@ def _recipient(store: Tessera, to: str) -> str:
         raise click.BadParameter("the name is empty", param_hint="'--to'")
     mail_recipients.refuse_tasks_for_user(to)
     return agents_of(store).listed.resolve(to)
+
+
+def _own_agents() -> str | None:
+    """Return the recipient for this repository's team, because others may share the store."""
+    from tessera.core.locations import repository_store
+    from tessera.team.started.records import own_agents
+
+    return own_agents(repository_store.using(click.get_current_context().params["url"]))
 
 
 def _add(store: Tessera, fields: dict[str, Any], *, creates_queue: bool) -> str:

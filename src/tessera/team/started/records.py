@@ -327,6 +327,12 @@ class Records:
             path.unlink(missing_ok=True)
 
 
+def own_agents(repository: Repository | None) -> str | None:
+    """Return the recipient that stands for any started agent of a repository, or None if it has no team."""
+    consent = Records(repository).consent() if repository else None
+    return consent.address(ANY) if consent else None
+
+
 def team_id(root: Path) -> str:
     """Return the id of a team that is first set up in the checkout `root`."""
     return hashlib.sha256(os.fsencode(f"{host_name()}:{root}")).hexdigest()[:_TEAM_ID_CHARS]

@@ -74,6 +74,9 @@ class LeadTasks:
         # This withdraws the question about a budget that has been raised, for which no worker would start.
         LimitApprovals(store, TEAM_QUEUE, lambda _: None, self._runtime).may_start(allowance, TEAM_QUEUE)
         block_names = {other_clones.worker_name(name, root): name for name in settings.named_blocks}
+        # `tessera up` lands the tasks of its own queues itself, even if one has the name of the leads' queue.
+        adopts = self._report.is_on_demand or TEAM_QUEUE not in settings.queues
+        lander = self._consent.lander("" if settings.review.agent else ANY) if adopts else ""
         assigned = []
         for spec in workers:
             assert spec.agents is not None
@@ -82,6 +85,7 @@ class LeadTasks:
                 spec,
                 queues=tuple(dict.fromkeys((*spec.queues, TEAM_QUEUE))),
                 addresses=tuple(map(self._consent.address, names)),
+                lander=lander,
                 budgets=spec.budgets | budgets,
             )
             assigned.append(addressed if spec.agents.is_startable else spec)

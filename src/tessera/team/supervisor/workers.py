@@ -1,7 +1,7 @@
 """Build the worker that runs agents on a repository, from a `WorkerSpec`.
 
-Before a claimed task's agent runs, `DependencyCheck` looks at how its dependencies have ended, and
-`VerificationGate` waits until the setup and the tests are known to work.
+Before a claimed task's agent runs, `DependencyCheck` looks at how its dependencies have ended, `adopt` gives
+it a branch if it has none, and `VerificationGate` waits until the setup and the tests are known to work.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, Protocol
 
@@ -23,6 +24,7 @@ from tessera.queue.models import Lease
 from tessera.repository.git.repository import Repository
 from tessera.repository.worker_spec import WorkerSpec
 from tessera.repository.workspace.workspaces import Workspaces
+from tessera.team.agents import adoption
 from tessera.team.agents.agent_limits import AgentLimits
 from tessera.team.agents.command import ShellCommandHandler
 from tessera.team.agents.dependency_check import DependencyCheck
@@ -126,21 +128,22 @@ def agent_worker(
         watched = reporter.watch(handler, is_agent=agents.program is not None)
         verified = VerificationGate(spec, workspaces, say).guard(watched)
         handled_kinds = (*kinds, JOIN_KIND) if kinds else ()  # none means all
-        worker.handles(*handled_kinds)(_holding(verified, DependencyCheck(spec, say)))
+        adopt = partial(adoption.adopt, spec, repository.checkout, say)
+        worker.handles(*handled_kinds)(_holding(verified, DependencyCheck(spec, say), adopt))
         survive_pauses(worker)
         wake_on_arrival(worker)
         worker.ask_before_claims(before_claim)
         yield worker
 
 
-def _holding(handler: Handler, check: DependencyCheck) -> Handler:
+def _holding(handler: Handler, check: DependencyCheck, adopt: Callable[[Context], object]) -> Handler:
     """Wrap an async task handler, so that it gets only changes that are held and may start."""
 
     def prepare(context: Context) -> Any:
         if context.lease.kind == JOIN_KIND:
             return check.join(context)
         held_change.hold(context)
-        return check.obstacle(context)
+        return check.obstacle(context) or adopt(context)
 
     async def guarded(lease: Lease, context: Context) -> Any:
         try:

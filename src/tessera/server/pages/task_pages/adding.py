@@ -35,6 +35,7 @@ from tessera.server.http.responses import Response
 from tessera.server.pages.handlers import Handlers
 from tessera.server.pages.page_request import PageRequest, check_query, redirect
 from tessera.server.pages.rendering import path_of
+from tessera.team.started.records import Place, Records, own_agents
 
 _HANDLED_KINDS: Final = Guarded(handled_kinds, None)
 
@@ -76,6 +77,8 @@ class AddTask(Handlers):
             await self._check_handled(request, task.kind, queue)
         if request.form_text("branch") or request.form_value("review"):
             task = await self._assigned(request, task, is_coding=kind == task.kind == CODING_KIND)
+        if queue == TEAM_QUEUE and not recipient:  # other repositories may share the store
+            task = replace(task, recipient=await asyncio.to_thread(own_agents, self._actions.repository))
         added: models.Enqueued = await self._actions.write(request, "enqueue", task)
         self._attention.invalidate(request)
         if task.kind == CODING_KIND:
@@ -131,7 +134,6 @@ def _on_branch(repository: Repository, words: str, branch: str) -> Merge:
     """Return the options of a change on a branch of its own, as for a lead in the team's checkout."""
     from tessera.repository.git.checkout import Checkout
     from tessera.team.setup import agreed_settings
-    from tessera.team.started.records import Place, Records
     from tessera.team.supervisor.lead_requests import describe_change
 
     consent, settings, _ = agreed_settings.approved(Records(repository))
