@@ -6,7 +6,7 @@ from io import BytesIO
 from pathlib import Path
 from zipfile import ZipFile
 
-LAST_RELEASE = "993a5b6ec256c1fabc20faff29c65e7307035980"  # 0.8.0
+LAST_RELEASE = "a25435c5a8bbebb9dff01a9fb1190556deb46267"  # 0.9.0
 ROOT = Path(__file__).parents[2]
 UNPACKED = ROOT / "build" / "released"
 

@@ -1,4 +1,4 @@
--- Version 59 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
+-- Version 60 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
 -- Times are integer microseconds since the Unix epoch. States, effects, wait reasons and event types are
 -- indexes into the tuples in states.py and names.py. A task's `serial` is internal, unlike its `task_id`.
 
@@ -1333,6 +1333,11 @@ create table code_rounds (
 create trigger if not exists task_deleted after delete on tasks begin
   delete from code_rounds where serial = old.serial;
   delete from code_changes where serial = old.serial;
+end;
+-- A task keeps its route when a service of version 0.9 edits it. Otherwise any worker could claim it.
+create trigger if not exists route_kept after update of uses on tasks
+when old.own_uses is not null and new.own_uses is not null and new.uses is not old.uses begin
+  update tasks set uses = old.uses where serial = old.serial;
 end;
 
 -- The built-in buckets. They have no creation time of their own.

@@ -1,4 +1,4 @@
--- Version 59 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
+-- Version 60 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
 -- Tables and columns match `schema.sql`, which explains more of them, except where noted.
 -- There are no foreign keys: operations check references, and `tessera verify` audits them.
 
@@ -1410,9 +1410,18 @@ begin
   delete from code_changes where serial in (select serial from deleted);
   return null;
 end $$;
+-- A task keeps its route when a service of version 0.9 edits it. Otherwise any worker could claim it.
+create or replace function keep_route() returns trigger language plpgsql as $$
+begin
+  new.uses := old.uses;
+  return new;
+end $$;
 
 create trigger task_deleted after delete on tasks referencing old table as deleted
   for each statement execute function remove_code_changes();
+
+create trigger route_kept before update of uses on tasks for each row
+  when (old.own_uses is not null and new.own_uses is not null) execute function keep_route();
 
 insert into generation values (0);
 insert into buckets (name, description) values
