@@ -25,18 +25,7 @@ ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs/reference/compatibility.md").read_text(encoding="utf-8")
 MODULES = re.findall(r"^\| `(tessera[\w.]*)` \|[^|]*\|$", PAGE, re.MULTILINE)
 # The changes since the last release that Griffe reports. Each is harmless, or has a step in the changelog.
-ACCEPTED = {
-    "tessera.client.async_verbs.AsyncVerbs.export_entries",
-    "tessera.client.asynchronous.AsyncClient.__getattr__",
-    "tessera.client.asynchronous.AsyncTessera.__getattr__",
-    "tessera.client.synchronous.Client.__getattr__",
-    "tessera.features.search.models.SearchHits.coverage",
-    "tessera.features.upkeep.models.Exported.format_needed",
-    "tessera.api.maintenance.ExportMethods.export_entries",
-    "tessera.library.tessera.Tessera.__getattr__",
-    "tessera.durable.coding_agents.CodingAgent.__init__",  # its default is the same, under another name
-    "tessera.worker.context.Context.__init__",  # internal: only a worker creates a context
-}
+ACCEPTED: set[str] = set()
 IMPORT = re.compile(r"\b(?:from tessera[\w.]* import (?:\([^)]*\)|[\w, *]+)|import tessera(?:\.\w+)+)")
 
 

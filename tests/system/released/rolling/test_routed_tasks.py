@@ -7,7 +7,7 @@ from tessera.changes.change import Work
 from tessera.changes.events import Merged, Submitted
 from tessera.changes.stored import Landed
 from tessera.core.task_addresses import DEFAULT_LANDER
-from tests.system.released.rolling.test_rolling_upgrade import Fleet
+from tests.system.released.rolling.fleet import Fleet
 
 WORKERS = {"direct": None, "remote": "node"}
 
