@@ -66,7 +66,8 @@ def test_a_worker_counts_only_for_its_addresses(cli, store, url, tmp_path, monke
 
     store.announce_worker("w", ["q"], 1, addresses=["codex", "worktree:codex"])
     store.define_queue(TEAM_QUEUE, coding_agents=True)
-    store.enqueue(TEAM_QUEUE, "Hidden", recipient="worktree:codex")
+    hidden = store.enqueue(TEAM_QUEUE, "Hidden", recipient="worktree:codex")
+    assert "worktree:" not in cli("tasks", "wait", hidden, "--timeout", "0", code=1).stderr
     waited = cli("enqueue", "q", "Next", "--to", "Codex", "--wait", "--timeout", "0", code=1)
     assert "it is for codex, which has not claimed it yet" in waited.stderr
     assert not attention(cli)

@@ -21,7 +21,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.names import LITE
 from tessera.core.paging import all_pages
-from tessera.core.task_addresses import agent_name, barred_agent, recipient_of, sender_of
+from tessera.core.task_addresses import agent_name, barred_agent, is_reserved, recipient_of, sender_of
 from tessera.core.text.safe_text import shortened, visible
 
 if TYPE_CHECKING:
@@ -194,6 +194,8 @@ def _awaited_agent(store: Tessera, task: TaskView) -> str | None:
     sender = barred_agent(task.labels, _current_sender(store, task))
     recipient = recipient_of(task.labels)
     if sender is None and recipient is None:
+        return None
+    if recipient is not None and is_reserved(recipient):  # the team's supervisor starts its worker
         return None
     agents = agents_of(store).listed
     absence = agents.absence(task.queue, recipient, sender)
