@@ -18,6 +18,7 @@ from tessera.access.grants import Caller, require_effect_class
 from tessera.core.documents import lenient
 from tessera.core.errors import InvalidState
 from tessera.core.limits import REASON_BYTES_MAX
+from tessera.core.names import LANDING_KIND
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, LEASED, STATE_WORDS
 from tessera.core.text import text_sizes
@@ -67,8 +68,9 @@ def move_in(checkpoint: Any) -> Move | None:
 
 
 def require_not_moving(tx: Transaction, task: TaskRow) -> None:
-    """Raise `InvalidState` if a task's live lease has announced a move."""
-    if task.state != LEASED or (task.expires_at or 0) <= tx.now:
+    """Raise `InvalidState` if the merge worker's live lease of a task has announced a move."""
+    is_landing = task.own_uses is not None or task.kind == LANDING_KIND  # routed, or a workflow's landing
+    if not is_landing or task.state != LEASED or (task.expires_at or 0) <= tx.now:
         return
     progress = tx.one("progress_of", serial=task.serial)
     move = move_in(lenient.decode(progress.checkpoint, dict)) if progress else None

@@ -95,7 +95,7 @@ def test_addresses_survive_import_and_export(team, tmp_path):
         assert team.store.sent_tasks() == source.sent_tasks()
 
     header, *entries = team.store.export()
-    assert header["format"] == 8
+    assert header["format"] == 9
     assert [entry.get("unread_by") for entry in entries if "brief" in entry] == [None, "heir", "lead"]
     assert team.store.claim("r", "w") is None
     assert team.claim("r", addresses=["codex"]).task_id == "ready"

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from msgspec import Raw
+from msgspec import UNSET, Raw
 from msgspec.structs import replace
 
 from tessera.access.grants import Caller, require_admin
@@ -92,6 +92,7 @@ def _spec(tx: Transaction, task: TaskRow, new_id: str | None) -> TaskSpec:
         queue=tasks.queue_of(tx, task).name,
         kind=task.kind,
         brief=Raw(brief.text.encode()),
+        layout=brief.layout or UNSET,
         effect_class=EFFECT_CLASSES[task.effect],
         task_id=new_id,
         depends_on=tasks.dependency_ids(tx, task),
