@@ -64,6 +64,7 @@ class Workers:
     def _without_later_columns(self):
         """Hide the columns that would break the rows of a worker that is several releases old."""
         with closing(open_sqlite(self._directory / "store.db")) as file:
+            file.execute("drop trigger if exists route_kept")  # it reads one of them
             for table, column, _ in LATER_COLUMNS:
                 file.execute(f"alter table {table} drop column {column}")
             yield

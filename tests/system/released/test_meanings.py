@@ -40,6 +40,7 @@ def test_markers_become_columns(url):
         for text in ('The answer "always" to question q_1 is revoked.', "The issue is odd."):
             store.note(text, "t")
         store.note("Use tabs.", "t", worker="ann (person)")
+    execute(url, "drop trigger route_kept" + (" on tasks" if url.startswith("postgres") else ""))
     execute(url, *AS_WRITTEN_THEN)
 
     with tessera.open(url) as store:

@@ -126,7 +126,8 @@ def test_from_init_to_landing(project: Project, tmp_path: Path, shape: Shape) ->
     lines = "".join(f"{name} = {json.dumps(value)}\n" for name, value in needs.items())
     settings.write_text(settings.read_text().replace("enabled = true\n", f"enabled = true\n{lines}"))
     assert "`copy` under [workspace]" in project.run("up", "--drain", code=1)
-    settings.write_text(settings.read_text().replace("# copy =", "copy ="))
+    no_review = "review.by_default = false\n"  # the scripted agent gives no verdict
+    settings.write_text(no_review + settings.read_text().replace("# copy =", "copy ="))
     project.store.define_queue("tasks", max_attempts=1)
     renamed = shape.files[shape.library].replace("one", "uno")
     steps = f"write {shape.library} {renamed}", f"fix write {shape.library} {shape.fixed}"

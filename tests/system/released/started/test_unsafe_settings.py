@@ -77,7 +77,7 @@ def test_a_team_waits_for_the_answer_and_finishes(repository, tmp_path):
         answer_once(repository, "team")
 
         with tessera.open(repository.path / STORE) as store:
-            until(lambda: {task.state for task in store.tasks().tasks} == {"done"})
+            until(lambda: {found.task.state for found in store.code_changes().changes} == {"done"})
             assert [store.task(ids[name]).attempts for name in ("landed", "asking")] == [1, 1]
         assert {"asking", "changing", "landed", "needing"} <= set(repository.git("ls-files").split())
         lead.ask("sh ls -A > $SCRIPTED_SESSIONS/files", "say Looked")
@@ -102,6 +102,8 @@ def test_a_team_finishes(repository, tmp_path):
         repository.run("down")
         enqueue("third", "sh ls -A > third")
     (tmp_path / "sessions" / "go").touch()
+    with (repository.path / "swarm.toml").open("a") as settings:
+        settings.write("\n[review]\nby_default = false\n")  # the scripted agent gives no verdict
 
     answer_once(repository, "up --drain")
 
