@@ -49,7 +49,8 @@ def page_paths(service: RunningService) -> dict[str, str]:
         resume_within=90_000,
         input_schema=SCHEMA,
     )
-    review = service.get("/v1/questions?queue=tasks&open=true").json["questions"][0]["question_id"]
+    asked = service.get("/v1/questions?queue=tasks&open=true").json["questions"]
+    review = next(each["question_id"] for each in asked if each["purpose"] == "review")
     return {
         "overview": "/admin",
         "tasks": "/admin/tasks?state=dead&text=reading",
