@@ -15,7 +15,7 @@ from tessera.team.agents.committing import results
 from tessera.team.supervisor import report
 from tessera.team.supervisor.target_check import Target
 from tests.support.long_runs import cases, costly_after
-from tests.support.team.landings import RecordedCheck, land
+from tests.support.team.landings import RecordedCheck, finish, land, problem
 from tests.support.team.shell_workers import QUEUE
 
 STRATEGIES = ("squash", "merge", "rebase")
@@ -120,3 +120,16 @@ def test_the_target_gains_only_checked_changes_of_uncancelled_tasks(project, wor
     for row in (row for row in rows if row.task_id in present):
         assert project.holds(f"{row.commit}:{row.task_id}")
         assert not project.git("rev-list", f"main..{row.commit}")
+
+
+@pytest.mark.costly
+def test_the_retry_of_a_blocked_change_reports_its_problem_again(project):
+    finish(project, {"one": {"one.txt": "text"}})
+    (project.path / "one.txt").write_text("mine")
+    land(project)
+    project.store.cancel("one", "Later.")
+    retry = project.store.requeue_tasks(["one"]).requeued["one"]
+
+    land(project)
+
+    assert "one.txt" in problem(project, retry)

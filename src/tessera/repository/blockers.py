@@ -54,7 +54,9 @@ def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str]
     message = message.encode(errors="replace").decode()  # file names need not be UTF-8
     if len(message) > QUESTION_CHARS_MAX:
         message = f"{message[: QUESTION_CHARS_MAX // 2]}\n…\n{message[-QUESTION_CHARS_MAX // 2 :]}"
-    for question in context.handover.questions:
+    # A retry also gets the questions of the ended task, which no list shows any more.
+    own_questions = [each for each in context.handover.questions if each.task_id == context.lease.task_id]
+    for question in own_questions:
         if kind_of(question) is blocked.kind and _reports(context.store, question, message):
             blocked_us = instant_us(context.lease.claimed_at) - instant_us(question.asked_at)
             is_cheap = blocked.kind in (Kind.CHECKOUT, Kind.HIDDEN_CONTENT)

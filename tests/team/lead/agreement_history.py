@@ -259,8 +259,15 @@ class History:
                     self._decide(task_id, "approve")
             elif self._questions(task_id):
                 self._run("cancel", task_id, "--reason", "Blocked")
-        self._team.lead.call("status", wait_seconds=0)  # as a waiting lead does, which restarts a supervisor
+        self._keep_team_working()
         return not unfinished
+
+    def _keep_team_working(self):
+        """Ask as a waiting lead does, which restarts a supervisor. Let it continue after many failures."""
+        self._team.lead.call("status", wait_seconds=0)
+        for asked in self._store.questions(open=True).questions:
+            if asked.purpose == "failures":
+                self._run("answer", asked.question_id, '"allow"')
 
     # Reading and acting
 
@@ -274,7 +281,7 @@ class History:
 
     def _is_at_rest(self):
         """Return True if every change has ended, or waits for the user or for another change."""
-        self._team.lead.call("status", wait_seconds=0)
+        self._keep_team_working()
         tasks = (self._store.task(task_id, follow=True) for task_id in self._changes)
         return all(task.state not in ("ready", "leased") or self._questions(task.task_id) for task in tasks)
 
