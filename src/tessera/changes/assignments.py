@@ -93,7 +93,7 @@ class Assignment(Struct, frozen=True, omit_defaults=True):
 def assignment_in(brief: Any, kind: str) -> Assignment:
     """Return the assignment of a task with this input and kind."""
     given = lenient.convert(brief, Assignment, key=ASSIGNMENT) or Assignment()
-    if given.snapshot:  # version 0.9 did not store this
+    if given.snapshot:  # stored tasks of version 0.9 lack this flag
         given = replace(given, is_read_only=True)
     return replace(given, keeps_branch=True) if kind == CALL_KIND else given
 

@@ -24,7 +24,7 @@ class Phase(StrEnum):
     """Who has a change. One that has ended keeps its last phase, in which a retry continues."""
 
     WORKING = "working"  # an agent
-    TAKEN_OVER = "taken-over"  # a person, on a branch of their own
+    TAKEN_OVER = "taken-over"  # a person, on a separate branch
     LANDING = "landing"  # the merge worker, which has it reviewed, checked and merged
 
 
@@ -125,7 +125,7 @@ class Change(Struct, frozen=True, omit_defaults=True):
         author: The recipient that stands for the agent, which also gets the further rounds.
         landed: The result of the landing, if the work has landed.
         accepted_by: Who has accepted that it changed nothing, if a person had to.
-        source: The task whose work it lands, if a workflow has run the agent in a task of its own.
+        source: The task whose work it lands, if a workflow has run the agent in a separate task.
         follows: The change that this one follows up.
         followed_by: The change that follows this one up.
         since: When its task entered the current phase. Earlier questions belong to other phases.

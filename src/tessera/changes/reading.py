@@ -209,7 +209,7 @@ def _with_sources(tx: Transaction, landings: list[TaskRow], states: dict[int, Ch
     for task in landings:
         state = states[task.serial]
         call = by_id.get(state.source or "")
-        # Otherwise a key could read the work of any queue, by naming it in a task of its own.
+        # Otherwise a key could read the work of any queue, by naming it in a task that it adds.
         if (
             call
             and tasks.queue_of(tx, call.task).name + LANDING_QUEUE_SUFFIX == tasks.queue_of(tx, task).name

@@ -128,7 +128,7 @@ class Pending:
 
 def waiting(store: Tessera, queue: str | None = None) -> Entries:
     """List the branches that are waiting for a person's review, optionally only those of `queue`."""
-    # A workflow lands its work from a queue of its own.
+    # A workflow lands its work from a separate queue.
     teams = {name + LANDING_QUEUE_SUFFIX: name for name in coding_queues(store)}
     queues = [queue, *(name for name in teams if teams[name] == queue)]
     asked = [question for name in queues for question in blockers.all_open_questions(store, name)]

@@ -20,7 +20,7 @@ Purpose = Literal[
     "budget",  # a budget is spent [scope, and the amounts]
     "closed_issues",  # many issues were closed together, so their tasks may be cancelled
     "dependency",  # a failed task blocks the one that asks [task, answerer]
-    "empty_dependency",  # a dependency delivered nothing, and nobody has accepted that [task]
+    "empty_dependency",  # a dependency delivered nothing, and no person has accepted that [task]
     "failures",  # a worker has stopped, because its tasks keep failing
     "landing",  # a merge needs approval [target, and each reason]
     "permission",  # an agent wants to do something [action, what, in, files, with, incomplete]

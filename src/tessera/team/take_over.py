@@ -29,7 +29,7 @@ POLL_SECONDS: Final = 0.2
 
 
 def taken_over(found: StoredChange) -> Returned | None:
-    """Return the branch that a person has taken over, or None if nobody has."""
+    """Return the branch that a person has taken over, or None if there is none."""
     is_taken_over = found.change.phase is Phase.TAKEN_OVER and found.task.state != "done"
     return found.change.returned if is_taken_over else None
 

@@ -298,6 +298,6 @@ def require_needed_work(context: Context, repository: Repository) -> None:
 
 
 def _may_run(context: Context) -> bool:
-    """Return True if a person has told the change, in any round or phase, to run without the work."""
+    """Return True if a person has allowed the change, in any round or phase, to run without the work."""
     questions = context.store.handover(context.lease.task_id).questions
     return any(kind_of(asked) is Kind.MISSING_WORK and asked.answer == RUN for asked in questions)

@@ -163,7 +163,7 @@ class IssueTasks:
         change = found.change
         if change.ending is Ending.REPLACED or change.ending in DELIVERED or found.task.state == "done":
             return
-        # Work that the merge worker has seen may have a merge to record, and otherwise ends by itself.
+        # Work that the merge worker has seen may have a merge to record, and otherwise ends unaided.
         if found.has_ended or (change.phase is Phase.WORKING and not change.round):
             steering.stop(self._store, found.task.task_id, Ending.REPLACED, REPLACED)
 

@@ -162,7 +162,7 @@ class Checkpoint(Struct):
     includes: list[str] = []  # see `Work`
     rejected: str | None = None  # the commit that a hook or the file size limit rejected
     given_up: list[str] = []  # digests of the changes that the task's attempts gave up on
-    # What the agent has been told
+    # What the agent has received
     seen: list[str] = []  # its questions whose answers it has been sent
     sent: list[str] = []  # the messages and instructions that were put into a prompt; see `Mailbox`
     heard: list[str] = []  # the ids of the messages that count as read

@@ -42,7 +42,7 @@ def is_exempt(
     """Return True if a change need not deliver anything.
 
     That holds for a report, if subtasks did the work, and if the agent's exit decides and no round had
-    a diff. It also holds without a diff if the task has a sender, who is told so.
+    a diff. It also holds without a diff if the task has a sender, who is notified.
     """
     if isinstance(task.brief, dict) and task.brief.get(acceptance.REPORT) is True:
         return True

@@ -4,7 +4,7 @@ Those versions stored a change as a *chain* of tasks, linked only by their ids. 
 `conversion.py` writes it as one task with a state. No other code knows the old format.
 
 The conversion needs the queue's own operations, so it follows the migration of the schema, in transactions of
-its own. Its progress is stored, and whoever opens the store continues it.
+its own. Its progress is stored, and the next process that opens the store continues it.
 
 Why: docs/decisions/backup-and-moving.md#old-changes-are-converted-once
 """

@@ -2,7 +2,7 @@
 
 - The user's task `ID` is the first *round*, and `againN:ID` is a further one. Its input has `_Returned`.
 - A round's *landing* is `land:ID`, in the queue `QUEUE.landing`. `tick:ID` only ticks an item of a plan.
-- Each of them can have retries. A round that follows a delivered one becomes a change of its own.
+- Each of them can have retries. A round that follows a delivered one becomes a separate change.
 - A workflow's calls and landings stay separate changes, so they are not followed.
 
 The strings in this module are a stored format, and must not change.

@@ -56,7 +56,7 @@ class Chains:
                 yield sorted(members, key=lambda member: member.row.serial)
 
     def _followers(self, task_id: str) -> list[Member]:
-        """Return a landing or a further round with its retries, unless it is already a change of its own."""
+        """Return a landing or a further round with its retries, unless it is already a separate change."""
         follower = self._by_id.get(task_id)
         if follower is None or not (follower.row.kind == LANDING_KIND or follower.returned):
             return []

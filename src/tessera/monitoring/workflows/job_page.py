@@ -252,7 +252,7 @@ def _reviews(job: Job, loaded: Loaded, questions: list[Question]) -> Iterator[_S
     for landing in job.maker.landings_of_part(loaded):
         if not (landing.review and landing.review.verdict):
             continue
-        # A verdict has no time of its own. It is saved before a person is asked, and before the round ends.
+        # A verdict has no timestamp. It is saved before a person is asked, and before the round ends.
         record = rounds.get(landing.number)
         began_at = (record and record.submitted_at) or ""
         saved_at = rfc3339((progress and progress.saved_at) or loaded.row.updated_at)

@@ -70,7 +70,7 @@ class DependencyCheck:
         return None
 
     def _lacks_acceptance(self, context: Context, dependency: Needed) -> bool:
-        """Return True if `dependency` was to change files, has changed none, and nobody has accepted that."""
+        """Return True if `dependency` was to change files, has changed none, and that was not accepted."""
         if dependency.is_accepted or dependency.landed or not delivery.is_empty(dependency.output):
             return False
         if any(
@@ -121,7 +121,7 @@ def _has_progressed(context: Context, found: StoredChange) -> bool:
 
 
 def _has_failed(dependency: Needed) -> bool:
-    """Return True for a failed task, or an empty change that nobody was asked to accept."""
+    """Return True for a failed task, or an empty change that no person was asked to accept."""
     if dependency.state != "done":
         return True
     stored = dependency.stored

@@ -131,7 +131,7 @@ class AddTask(Handlers):
 
 
 def _on_branch(repository: Repository, words: str, branch: str) -> Merge:
-    """Return the options of a change on a branch of its own, as for a lead in the team's checkout."""
+    """Return the options of a change on a separate branch, as for a lead in the team's checkout."""
     from tessera.repository.git.checkout import Checkout
     from tessera.team.setup import agreed_settings
     from tessera.team.supervisor.lead_requests import describe_change
