@@ -66,6 +66,21 @@ class Merge(Struct, frozen=True, omit_defaults=True):
 DEFAULT_MERGE: Final = Merge("", has_default_review=True)
 
 
+class Proof(Struct, frozen=True, omit_defaults=True):
+    """A shell command that must pass with a change. It runs in the sandbox, in the repository's root."""
+
+    command: str
+    must_fail_without: bool = True
+
+
+class Attachment(Struct, frozen=True, omit_defaults=True):
+    """A file that comes with a task, and is never committed."""
+
+    path: str  # as its sender has it: relative to the checkout's root, or absolute if it is outside
+    digest: str  # by which its content is stored
+    size: int
+
+
 class Assignment(Struct, frozen=True, omit_defaults=True):
     """How a coding task is to be done. The defaults start from the team's target branch, and land in it."""
 
@@ -78,6 +93,9 @@ class Assignment(Struct, frozen=True, omit_defaults=True):
     merge: Merge = field(default=DEFAULT_MERGE, name="change")
     runs_after_failures: bool = False  # it starts even if one of its dependencies has failed
     model: str = ""  # by the id that its recipient's program lists; default: the agent's own
+    effort: str = ""  # of the model's reasoning; default: the agent's own
+    proof: Proof | None = None
+    attachments: tuple[Attachment, ...] = ()
     keeps_branch: bool = False  # a workflow decides what follows, so it has no rounds or follow-ups
 
     @property

@@ -53,9 +53,11 @@ class Cause(StrEnum):
 
     COMMENTS = "comments"  # on the task's issue, while it has no pull request
     CONFLICT = "conflict"  # with what has landed since the round began, which has no limit
+    EVIDENCE = "evidence"  # its new tests pass without it
     GATES = "gates"
     MERGE_QUEUE = "merge-queue"
     PERSON = "person"
+    PROOF = "proof"
     PULL_REQUEST = "pull-request"
     REVIEWER = "reviewer"
     REDO = "redo"
@@ -67,9 +69,11 @@ class Cause(StrEnum):
 REASONS: Final[dict[str, str]] = {
     Cause.COMMENTS: "its issue has new comments",
     Cause.CONFLICT: "it conflicts with later changes to the same files",
+    Cause.EVIDENCE: "its new tests also pass without it",
     Cause.GATES: "the gates have held back some of its edits",
     Cause.MERGE_QUEUE: "it has failed in the merge queue",
     Cause.PERSON: "a person has requested changes",
+    Cause.PROOF: "its proof command fails",
     Cause.PULL_REQUEST: "its pull request needs attention",
     Cause.REVIEWER: "a reviewer agent has requested changes",
     Cause.REDO: "of a follow-up request",

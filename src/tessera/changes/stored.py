@@ -91,6 +91,8 @@ class Landed(Struct, frozen=True, omit_defaults=True):
     worth_reading: tuple[Excerpt, ...] = ()  # the tests that it changes, removes or skips
     dependency_files: tuple[str, ...] = ()  # the first manifests and lock files whose dependencies it changes
     undo: str = ""  # the command that takes it out of the user's uncommitted files
+    evidence: str = ""  # what shows that it works, on one line
+    remarks: tuple[str, ...] = ()  # what git shows about its rounds, such as work that a resolution dropped
 
     @property
     def is_uncommitted(self) -> bool:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from tessera.changes import acceptance
 from tessera.changes.change import Cause, Change, Work
+from tessera.changes.evidence import Evidence, evidence_in
 from tessera.changes.lookups import find_change, latest_output
 from tessera.changes.models import Round
 from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, Review, review_in
@@ -118,6 +119,10 @@ class Candidate:
         """Read the review of the branch's commit. Return None if none has begun."""
         review = review_in(self.context.store.handover(self.context.lease.task_id).checkpoint)
         return review if review and review.commit == self.work.commit else None
+
+    def evidence(self) -> Evidence:
+        """Read what is known so far about this round's work."""
+        return evidence_in(self.context.store.handover(self.context.lease.task_id).checkpoint)
 
     def approvers(self) -> tuple[str, ...]:
         """Return the names of those who have approved this very commit: first an agent, then a person."""

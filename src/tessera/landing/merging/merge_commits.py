@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from tessera.changes import evidence
 from tessera.changes.change import Cause, Work
 from tessera.changes.git_history.presence import SOURCE_TRAILER
 from tessera.changes.problems import Kind
@@ -32,6 +33,7 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import SIGNING_SECONDS, Worktree
 
 FILES_SHOWN_MAX: Final = 50
+_ABOUT_WHOLE_CHANGE: Final = (SOURCE_TRAILER, findings.BEHAVIOR_TRAILER, evidence.TRAILER)  # trailers
 
 
 class History:
@@ -182,7 +184,7 @@ class History:
             added = [
                 (key, value)
                 for key, value in trailers
-                if (is_last if key in (SOURCE_TRAILER, findings.BEHAVIOR_TRAILER) else not has_task)
+                if (is_last if key in _ABOUT_WHOLE_CHANGE else not has_task)
             ]
             author = {"GIT_AUTHOR_NAME": name, "GIT_AUTHOR_EMAIL": email, "GIT_AUTHOR_DATE": date}
             tip = self.commit(
@@ -216,6 +218,7 @@ def message_of(candidate: Candidate) -> str:
     message = candidate.work.message or compose(candidate.title, [answer], [("Task", candidate.change_id)])
     if tests := findings.read_verdict(candidate.context).behavior:
         message = with_trailers(message, [(findings.BEHAVIOR_TRAILER, tests)])
+    message = with_trailers(message, [(evidence.TRAILER, candidate.evidence().line)])
     title = _given_title(candidate)
     return without_ci_markers(with_subject(message, title) if title else message)
 

@@ -219,6 +219,7 @@ class Pipeline:
             return Release(outcome.seconds)
         if isinstance(outcome, Landed):
             outcome = _with_worth_reading(outcome, self._repository, candidate)
+            outcome = msgspec.structs.replace(outcome, evidence=candidate.evidence().line)
             self._attester.record(candidate, outcome)
         blockers.resolve(candidate.context)
         match outcome:
@@ -302,7 +303,7 @@ def _landed_line(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) 
     advance = destinations.read_advance(candidate.context)
     gaps = "".join(f"\n  {gap}" for gap in advance.tested.gaps) if advance else ""
     line = f"landed: {title} ({files:,} file{'' if files == 1 else 's'}{cost})"
-    return line + _worth_reading_text(landed) + gaps
+    return f"{line}{_worth_reading_text(landed)}\n  {landed.evidence}.{gaps}"
 
 
 def _withdraw_included_reviews(landed: Candidate) -> None:
