@@ -1,10 +1,10 @@
-"""What can happen to a change. A worker reports the first five events under its lease."""
+"""What can happen to a change. A worker reports the first six events under its lease."""
 
 from __future__ import annotations
 
 from msgspec import Struct
 
-from tessera.changes.assignments import Assignment
+from tessera.changes.assignments import Assignment, Proof
 from tessera.changes.change import Cause, CommitId, Ending, Work
 from tessera.changes.stored import Landed, Record
 
@@ -39,6 +39,12 @@ class SentBack(Event, frozen=True):
     commit: CommitId | None = None  # from which the agent continues; default: its own
     pull_request: Record | None = None  # default: as in the previous round
     has_failed: bool = False  # the check or CI has failed, so the gates are stricter about what follows
+
+
+class ProofDecided(Event, frozen=True):
+    """The task's sender or a person has replaced, relaxed or dropped its proof, so the landing restarts."""
+
+    proof: Proof | None
 
 
 class Merged(Event, frozen=True):
@@ -78,4 +84,6 @@ class Stopped(Event, frozen=True):
     reason: str
 
 
-AnyEvent = Adopted | Submitted | SentBack | Merged | Accepted | Redirected | Overtaken | Stopped
+AnyEvent = (
+    Adopted | Submitted | SentBack | ProofDecided | Merged | Accepted | Redirected | Overtaken | Stopped
+)

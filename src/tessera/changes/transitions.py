@@ -24,6 +24,7 @@ from tessera.changes.events import (
     AnyEvent,
     Merged,
     Overtaken,
+    ProofDecided,
     Redirected,
     SentBack,
     Stopped,
@@ -89,6 +90,9 @@ def advance(change: Change, event: AnyEvent) -> Step:
             return _submitted(change, Submitted(event.work, lands=True))
         case Phase.LANDING, SentBack():
             return _sent_back(change, event)
+        case Phase.LANDING, ProofDecided():
+            decided = replace(change, assignment=replace(change.assignment, proof=event.proof))
+            return decided, Land(change.assignment.merge.lander or DEFAULT_LANDER)
         case Phase.LANDING, Merged():
             return replace(change, ending=Ending.LANDED, landed=event.landed), Finish()
         case Phase.LANDING, Accepted():
@@ -163,12 +167,14 @@ def _redirected(change: Change, event: Redirected) -> Step:
         return continued, RunAgent(author)
     first = replace(returned, causes=(event.cause,), summary="", failed=())
     alone = replace(assignment, merge=replace(assignment.merge, attempts=()))
+    if alone.proof and change.ending is Ending.LANDED:  # it now passes without the follow-up
+        alone = replace(alone, proof=replace(alone.proof, must_fail_without=False))
     follow_up = Change("", alone, phase, returned=first, author=author, follows=change.change_id)
     return change, FollowUp(follow_up, event.title)
 
 
 def _reassigned(old: Assignment, new: Assignment | None) -> Assignment:
-    """Return the assignment of a further round. It keeps its reviewers and its rivals."""
+    """Return the assignment of a further round. It keeps its reviewers, its rivals and its proof."""
     if new is None:
         return old
     merge = replace(
@@ -178,7 +184,7 @@ def _reassigned(old: Assignment, new: Assignment | None) -> Assignment:
         needs_approval=old.merge.needs_approval or new.merge.needs_approval,
         attempts=old.merge.attempts,
     )
-    return replace(new, merge=merge)
+    return replace(new, merge=merge, proof=old.proof)
 
 
 def _require_redirectable(change: Change) -> None:

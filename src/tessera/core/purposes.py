@@ -25,6 +25,7 @@ Purpose = Literal[
     "landing",  # a merge needs approval [target, and each reason]
     "permission",  # an agent wants to do something [action, what, in, files, with, incomplete]
     "problem",  # something blocks the task [kind, and seconds if it is `IDLE`]
+    "proof",  # a change's proof command cannot show that the change works [command, problem]
     "pull_request",  # an agent cannot make a pull request ready to merge
     "review",  # work awaits a review [tasks (separated by spaces), commit, diff]
     "session",  # a live agent waits for a person [`INTERRUPTED_AT`]
@@ -67,6 +68,8 @@ def is_for_person(purpose: str, subject: Subject, *, is_delegated: bool = False)
     """
     if purpose == "dependency":
         return not (is_delegated or FOR_SENDER.items() <= subject.items())
+    if purpose == "proof":
+        return not is_delegated
     if purpose == "problem":
         return subject != MISSING_WORK
     return purpose != "general" or subject == FOR_PERSON

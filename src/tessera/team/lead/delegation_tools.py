@@ -31,6 +31,7 @@ class Delegate(Model, frozen=True):
     attempts: list[str] | None = None
     branch: Annotated[str, Meta(max_length=200)] | None = None
     uncommitted: bool | None = None
+    proof: str | None = None
 
     def earlier(self) -> list[str]:
         """Return the ids of the tasks that come first. Raise `InvalidRequest` if only some must succeed."""
@@ -95,6 +96,10 @@ _TOOLS: Final = (
         branch="with change, as for a pull request: commit to this new branch, without checking it out",
         uncommitted="with change: continue the user's uncommitted edits, and put the checked result in their "
         "files, uncommitted",
+        proof="with change; set it for every bug fix and migration: a shell command that must fail before "
+        "and pass after, such as the bug's reproduction or `! git grep old_api`. It runs in the repository's "
+        "root, with the new tests and any script that it names. Put a test and its fix in one change: "
+        "Tessera itself shows that the test fails first",
     ),
     own_tool(
         "status",

@@ -15,7 +15,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from tessera.api.untrusted import attributed, quote
-from tessera.changes import acceptance
+from tessera.changes import acceptance, proofs
 from tessera.changes.assignments import Assignment, Delivery, Merge, with_assignment
 from tessera.changes.change import Phase
 from tessera.changes.git_history.branches import Branches
@@ -142,9 +142,10 @@ def merge_of(found: StoredChange | None) -> Merge | None:
 
 def assignment_for(session: JoinedSession, request: Delegate, model: str) -> Assignment | None:
     """Return the assignment of a new task on the lead's checkout, or None if it starts no agent."""
-    if request.worktree != "change" and (request.review or request.ask_user or request.branch):
+    options = (request.review, request.ask_user, request.branch, request.proof)
+    if request.worktree != "change" and any(options):
         raise InvalidRequest(
-            "review, ask_user and branch apply only to a change",
+            "review, ask_user, branch and proof apply only to a change",
             next='Set worktree to "change", or omit them.',
         )
     if request.worktree is None:
@@ -152,6 +153,9 @@ def assignment_for(session: JoinedSession, request: Delegate, model: str) -> Ass
             raise InvalidRequest("uncommitted applies only to a change", next='Set worktree to "change".')
         return None
     lander = session.starter.lander(request.review)
+    proof = proofs.checked(request.proof) if request.proof else None
+    if proof:
+        session.starter.require_sandbox()
     place = _place_of_request(session, request) if request.worktree == "change" else None
     assignment = session.starter.prepare(request.worktree, request.text, place)
     if place is not None:
@@ -161,7 +165,7 @@ def assignment_for(session: JoinedSession, request: Delegate, model: str) -> Ass
             needs_approval=request.ask_user or bool(request.attempts) or session.is_read_only(),
             has_default_review=not request.review,
         )
-        assignment = replace(assignment, merge=merge)
+        assignment = replace(assignment, merge=merge, proof=proof)
     return replace(assignment, model=model, runs_after_failures=bool(request.after and not request.needs))
 
 
@@ -175,7 +179,7 @@ def identity_of(assignment: Assignment) -> list[Any]:
     """Return what makes the same words another task, such as other files or another branch."""
     merge = assignment.merge
     place = None if assignment.is_read_only else (merge.target, merge.lander, merge.needs_approval)
-    others = (assignment.model, merge.is_uncommitted)
+    others = (assignment.model, merge.is_uncommitted, assignment.proof and [assignment.proof.command])
     return [assignment.after, place, assignment.runs_after_failures, *filter(None, others)]
 
 

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from tessera.changes import proofs
 from tessera.changes.assignments import Assignment
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState
 from tessera.core.limits import SECOND_US
@@ -129,6 +130,15 @@ class Starter:
                 next="Call again without review, and tell the user.",
             )
         return consent.lander("" if normalized(review) == "none" else _known_name(consent, "review", review))
+
+    def require_sandbox(self) -> None:
+        """Raise `InvalidRequest` if the team has no sandbox, in which a proof could run."""
+        if (self._consent().settings.get("sandbox") or {}).get("enabled") is False:
+            raise InvalidRequest(
+                f"proof: {proofs.NO_SANDBOX}",
+                next="Call again without proof, and ask in the text for a test that fails without the change."
+                " Only the user can turn the sandbox on.",
+            )
 
     def has_branch(self, name: str) -> bool:
         """Return True if the lead's repository has a branch."""
