@@ -205,6 +205,11 @@ class Inspection:
                 entries[path] = f"{mode} blob {blob}"
         return trees.edited(self._git, commit, entries)
 
+    def tests_on_old_code(self, tip: str, merged: str) -> str:
+        """Return the tree of `tip` with the change's tests, their data and their settings."""
+        tests = {edit: edit.new for edit in self.edits(tip, merged) if not edit.is_product}
+        return self.tree_with(tip, self.texts_with(tip, merged, tests), (tip, merged))
+
     def with_invalid_tests(self, commit: str) -> str | None:
         """Return the tree of `commit` with a syntax error in place of each test file, if it has any."""
         blob = self._git.text("hash-object", "-w", "--stdin", stdin=INVALID_CODE.encode())
