@@ -77,8 +77,9 @@ class Attachment(Struct, frozen=True, omit_defaults=True):
     """A file that comes with a task, and is never committed."""
 
     path: str  # as its sender has it: relative to the checkout's root, or absolute if it is outside
-    digest: str  # by which its content is stored
+    digest: str  # the SHA-256 of its content
     size: int
+    is_executable: bool = False
 
 
 class Assignment(Struct, frozen=True, omit_defaults=True):

@@ -133,6 +133,7 @@ LANDING_QUEUE_SUFFIX: Final = ".landing"
 TEAM_QUEUE: Final = "team-agents"  # has the tasks for which leads start agents
 DELEGATED_PREFIX: Final = "delegated-"  # of the ids of the tasks that agents delegate
 DEFAULT_MAILBOX: Final = "default"
+ATTACHMENTS_MAILBOX: Final = "tessera.attachments"  # has the files that come with a coding task
 STOP_MAILBOX: Final = "tessera.stop"  # an unread message in it stops a workflow's stoppable steps
 WORKER_RESOURCE_PREFIX: Final = "worker:"  # of the resource whose pause shows that a worker waits
 LAPSED: Final = "lease lapsed"  # the error of an attempt whose lease expired

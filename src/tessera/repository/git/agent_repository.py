@@ -44,6 +44,7 @@ class AgentRepository:
         provided: A directory with the settings and ignore rules that Tessera provides. It is read-only in a
             sandbox.
         ignore_file: The worktree's ignore rules. Tessera also obeys them when it commits the agent's work.
+        attachments: The directory with the files that came with the worktree's task.
     """
 
     def __init__(self, clone: Clone, path: Path, trusted: Path) -> None:
@@ -55,6 +56,7 @@ class AgentRepository:
         self.path = path
         self.provided = trusted / "tessera-provided"
         self.ignore_file = self.provided / "ignore"
+        self.attachments = self.provided / "attachments"
         self._clone = clone
         self._trusted = trusted
 
