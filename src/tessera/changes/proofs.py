@@ -8,25 +8,52 @@ Why: docs/decisions/evidence.md
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
-from tessera.changes.assignments import Proof
+from msgspec.structs import replace
+
+from tessera.changes.assignments import Proof, assignment_in, with_assignment
 from tessera.core.errors import InvalidRequest
 
-COMMAND_BYTES_MAX: Final = 1_000
+COMMAND_CHARS_MAX: Final = 1_000
 NO_SANDBOX: Final = "a proof runs only in a sandbox, and swarm.toml turns the sandbox off"
+SANDBOX_ADVICE: Final = "Omit the proof, or remove `enabled = false` under [sandbox]."
+
+DROP: Final = "drop"
+PASS: Final = "pass"  # noqa: S105 - it is no longer required to fail without the change
+RETRY: Final = "retry"
+REPLACE: Final = "replace:"
+ANSWER_SCHEMA: Final = {
+    "type": "string",
+    "description": f"`{REPLACE} COMMAND`, `{PASS}`, `{DROP}` or `{RETRY}`",
+    "pattern": rf"^({DROP}|{PASS}|{RETRY}|{REPLACE} *[^\s\x00][^\x00]*)$",
+    "maxLength": len(REPLACE) + COMMAND_CHARS_MAX,
+}
 
 
 def checked(command: str) -> Proof:
     """Return the proof that runs `command`. Raise `InvalidRequest` if no shell could run it."""
-    command = command.strip()
-    if not command:
-        raise InvalidRequest("proof: the command is empty", next="Give a shell command, or omit the proof.")
-    if any(character == "\0" or "\ud800" <= character <= "\udfff" for character in command):
-        raise InvalidRequest("proof: the command is not valid text", next="Remove its NUL or invalid bytes.")
-    if len(command.encode()) > COMMAND_BYTES_MAX:
+    if not isinstance(command, str) or not command.strip():
+        raise InvalidRequest("proof: expected a shell command, as text that is not empty")
+    if len(command) > COMMAND_CHARS_MAX:
         raise InvalidRequest(
-            f"proof: the command is longer than {COMMAND_BYTES_MAX:,} bytes",
-            next="Put it in a script, and give the command that runs the script.",
+            f"proof: the command is longer than {COMMAND_CHARS_MAX:,} characters. Put it in a script, and"
+            " give the command that runs the script"
         )
-    return Proof(command)
+    if any(character == "\0" or "\ud800" <= character <= "\udfff" for character in command):
+        raise InvalidRequest("proof: the command is not valid text. Remove its NUL or invalid bytes")
+    return Proof(command.strip())
+
+
+def added_to(brief: dict[str, Any], command: str) -> dict[str, Any]:
+    """Return a coding task's input with a proof. Raise `InvalidRequest` if `command` is not valid."""
+    return with_assignment(brief, replace(assignment_in(brief, ""), proof=checked(command)))
+
+
+def decided(proof: Proof, answer: str) -> Proof | None:
+    """Return what becomes of `proof` after an answer that matches `ANSWER_SCHEMA`. None drops it."""
+    if answer.startswith(REPLACE):
+        return replace(proof, command=answer.removeprefix(REPLACE).strip())
+    if answer == PASS:
+        return replace(proof, must_fail_without=False)
+    return None if answer == DROP else proof

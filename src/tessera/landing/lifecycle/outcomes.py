@@ -11,6 +11,7 @@ from typing import Any
 from msgspec import Struct
 
 from tessera.changes.change import Cause
+from tessera.changes.events import ProofDecided
 from tessera.changes.reviews import questions
 from tessera.changes.reviews.verdicts import Review
 from tessera.changes.stored import Accepted, Landed, Record, Refused
@@ -54,7 +55,7 @@ class Redundant(Struct, frozen=True):
     """Merging the branch would change nothing, because other commits have made the same changes."""
 
 
-Outcome = Landed | Redundant | Accepted | Refused | NeedsChanges | NeedsApproval | Postponed
+Outcome = Landed | Redundant | Accepted | Refused | NeedsChanges | NeedsApproval | Postponed | ProofDecided
 
 
 class Held(Exception):

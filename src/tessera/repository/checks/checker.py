@@ -37,7 +37,7 @@ from tessera.repository.languages.check_run import CheckRun
 from tessera.repository.languages.language import Language
 from tessera.repository.languages.registry import LANGUAGES
 from tessera.repository.message_levels import Detail, step
-from tessera.repository.processes.launcher import lease_ports, never
+from tessera.repository.processes.launcher import CommandResult, lease_ports, never
 from tessera.repository.runners.outcomes import Status
 from tessera.repository.sandbox.blocked_hosts import NONE_BLOCKED
 from tessera.repository.workspace.installations import Reuse
@@ -147,6 +147,50 @@ class Checker:
             stored_results.save(state, inputs, result)
         if result.tests:
             self._say(Detail(f"{label}: {result.summary}"))
+        return result
+
+    def run_command(
+        self,
+        commit: str,
+        command: str,
+        should_stop: Callable[[], bool],
+        *,
+        label: str,
+        provide: Callable[[Worktree], object],
+    ) -> CommandResult:
+        """Run a task's proof command on `commit` in place of the check, and return its result.
+
+        It gets a new installation, to which `provide` may add files, and the check's time limit. No test is
+        excused, and no result is stored or reused.
+
+        Raises:
+            SetupFailed: The install or setup command has failed.
+            Stopped, Blocked, HostsNeeded, Failed: As for `run`.
+        """
+        with self._place.lock():
+            worktree = self._place.create(commit)
+            try:
+                run = self._new_run(worktree, commit, should_stop)
+                self._set_up(run, label, is_installed=False)
+                provide(worktree)
+                with self._announced(label, "the proof", command):
+                    result = self._workspaces.launcher(worktree).run(
+                        command,
+                        env=run.env,
+                        timeout=self._repository.landing.timeout_seconds,
+                        should_stop=should_stop,
+                        label="proof",
+                        say=lambda text: self._say(f"{label}: the proof {text}"),
+                    )
+                _require_not_killed(command, result)
+                if not result.ok:
+                    blocked = self._workspaces.blocked_hosts(worktree, result.output)
+                    blocked.ask_if_needed("the proof failed", result.output)
+            except SetupFailed as error:
+                error.blocked.ask_if_needed("the setup command failed", error.output)
+                raise
+            finally:
+                self._place.discard()
         return result
 
     def prepare_target(self, should_stop: Callable[[], bool]) -> None:
@@ -259,14 +303,18 @@ class Checker:
                 label="check",
                 say=lambda text: self._say(f"{label}: the check {text}"),
             )
-        if result.code in (-SIGKILL, 128 + SIGKILL) and not result.timed_out:  # a shell reports the second
-            raise Failed(f"`{part.text}` was killed, perhaps because the machine ran out of memory")
+        _require_not_killed(part.text, result)
         code = None if result.timed_out else result.code
         return observation.result(code, result.output, settings.timeout_seconds)
 
     def _announced(self, label: str, phase: str, command: str) -> AbstractContextManager[None]:
         text = f"{label}: running {phase} `{shortened(command, SHOWN_CHARS)}`"
         return step(self._say, text, f"{label}: still running")
+
+
+def _require_not_killed(command: str, result: CommandResult) -> None:
+    if result.code in (-SIGKILL, 128 + SIGKILL) and not result.timed_out:  # a shell reports the second
+        raise Failed(f"`{command}` was killed, perhaps because the machine ran out of memory")
 
 
 def _without_retries(result: CheckResult) -> CheckResult:
