@@ -404,6 +404,8 @@ def _result(change: Change, output: str) -> Raw:
     elif returned := change.returned:
         added["sent_back_as"] = derived_id(f"again{len(returned.causes)}", returned.tasks[0])
         added |= {"branch": returned.branch, "why": returned.why, RETURNED: returned}
+        if change.assignment.proof:  # a person may have replaced the one that the workflow has
+            added["proof"] = change.assignment.proof
     result = msgspec.json.encode(_fields(output) | added)
     if len(result) > OUTPUT_BYTES_MAX:
         result = msgspec.json.encode(_fields(_without_diff(output)) | added)

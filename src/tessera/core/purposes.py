@@ -25,7 +25,7 @@ Purpose = Literal[
     "landing",  # a merge needs approval [target, and each reason]
     "permission",  # an agent wants to do something [action, what, in, files, with, incomplete]
     "problem",  # something blocks the task [kind, and seconds if it is `IDLE`]
-    "proof",  # a change's proof command cannot show that the change works [command, problem]
+    "proof",  # a change's proof command cannot show that the change works [command]
     "pull_request",  # an agent cannot make a pull request ready to merge
     "review",  # work awaits a review [tasks (separated by spaces), commit, diff]
     "session",  # a live agent waits for a person [`INTERRUPTED_AT`]
@@ -37,6 +37,7 @@ NoteKind = Literal["general", "message", "revocation", "issue_closed", "issue_re
 FOR_PERSON: Final[Subject] = {"answerer": "person"}
 # Part of the subject of a `dependency` question that the agent which has delegated the task may answer.
 FOR_SENDER: Final[Subject] = {"answerer": "sender"}
+SENDER_MAY_ANSWER: Final = ("dependency", "proof")  # the purposes for which it matters if a task has one
 # The subject of the only `problem` question that an agent may answer.
 MISSING_WORK: Final[Subject] = {"kind": "missing-work"}
 # The kind of `problem` that reports a silent agent or command. The API key that asks it may withdraw it.

@@ -19,7 +19,7 @@ from weakref import WeakValueDictionary
 
 import msgspec
 
-from tessera.changes import stored
+from tessera.changes import proofs, stored
 from tessera.changes.assignments import (
     ASSIGNMENT,
     CHECK_KIND,
@@ -33,7 +33,7 @@ from tessera.changes.lookups import find_change
 from tessera.changes.names import WORK_FIELDS, derived_id
 from tessera.core.canonical_json import json_text
 from tessera.core.documents.plain_json import InvalidValue
-from tessera.core.errors import TaskFailed
+from tessera.core.errors import InvalidRequest, TaskFailed
 from tessera.core.names import CALL_KIND, CODING_QUEUE, LANDING_KIND, LANDING_QUEUE_SUFFIX
 from tessera.core.text.safe_text import shortened
 from tessera.durable.context import TaskContext, current_context
@@ -97,6 +97,7 @@ class CodingAgent:
         read_only: bool = False,
         after: Work[Any] | None = None,
         title: str | None = None,
+        proof: str | None = None,
     ) -> Work[str]: ...
     @overload
     async def run(
@@ -107,6 +108,7 @@ class CodingAgent:
         read_only: bool = False,
         after: Work[Any] | None = None,
         title: str | None = None,
+        proof: str | None = None,
     ) -> Work[T]: ...
     @_must_be_awaited
     async def run(
@@ -117,6 +119,7 @@ class CodingAgent:
         read_only: bool = False,
         after: Work[Any] | None = None,
         title: str | None = None,
+        proof: str | None = None,
     ) -> Work[Any]:
         """Run an agent in a new conversation and worktree, and wait for it without holding a worker.
 
@@ -127,6 +130,8 @@ class CodingAgent:
             read_only: Discard any changes that the agent makes.
             after: Earlier work, whose files the agent starts from. Default: the target branch.
             title: The task's title and its commit's subject. Default: the prompt's first line.
+            proof: A shell command that must fail without the work and pass with it. `land` runs it in the
+                sandbox, also for a `follow_up` of this work.
 
         Returns:
             The agent's work, which has not landed.
@@ -136,6 +141,8 @@ class CodingAgent:
         """
         title = title or shortened(prompt.strip().partition("\n")[0], TITLE_CHARS)
         call = Assignment(read_only, after._next_call().after if after else None)
+        if proof is not None:
+            call = _with_proof(call, proof)
         return await _run(self._queue, title, prompt, output, call)
 
 
@@ -267,6 +274,8 @@ class Work(Generic[Output]):
                     raise TaskFailed(landing_id, "refused", why)
                 case stored.SentBack(next_id):
                     brief = origin["brief"] | {RETURNED: result[RETURNED]}
+                    if "proof" in brief[ASSIGNMENT]:  # a person may have replaced or dropped it
+                        brief[ASSIGNMENT] = brief[ASSIGNMENT] | {"proof": result.get("proof")}
                     repaired = await _child(
                         CALL_KIND, origin["queue"], origin["title"], brief, task_id=next_id
                     )
@@ -288,7 +297,18 @@ class Work(Generic[Output]):
             (*call.earlier, self.task_id),
             (*call.prompts, brief["prompt"]),
             call.summary or self.answer[:SUMMARY_CHARS],
+            proof=call.proof,
         )
+
+
+def _with_proof(call: Assignment, command: str) -> Assignment:
+    """Return `call` with a proof. Fail the task if that is not valid."""
+    if call.is_read_only:
+        raise Failed("proof: read-only work never lands, so its proof would not run. Omit it", retry=False)
+    try:
+        return msgspec.structs.replace(call, proof=proofs.checked(command))
+    except InvalidRequest as error:
+        raise Failed(error.detail, retry=False) from None
 
 
 async def _run(queue: str, title: str, prompt: str, hint: Any, call: Assignment) -> Work[Any]:

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from tessera.agent_programs import PROGRAMS, marker_in
 from tessera.core.errors import Forbidden
 from tessera.core.limits import PAGE_MAX
-from tessera.core.purposes import is_for_person
+from tessera.core.purposes import SENDER_MAY_ANSWER, is_for_person
 from tessera.core.task_addresses import sender_of
 from tessera.team.setup import mcp_config
 
@@ -32,7 +32,9 @@ def require_right_to_answer(store: Tessera, question_id: str) -> None:
     if not (marker := _unasked_marker()):
         return
     question = store.question(question_id)
-    is_delegated = question.purpose == "dependency" and bool(sender_of(store.task(question.task_id).labels))
+    is_delegated = question.purpose in SENDER_MAY_ANSWER and bool(
+        sender_of(store.task(question.task_id).labels)
+    )
     if is_for_person(question.purpose, question.subject, is_delegated=is_delegated):
         raise Forbidden(
             f"only the user can answer this question, but {marker} shows that an agent runs this command."

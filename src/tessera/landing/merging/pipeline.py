@@ -141,12 +141,13 @@ class Pipeline:
         say: Callable[[str], object],
         attester: Attester,
         hold: Hold,
+        prove: Stage,
         *,
         quiet: bool = False,
     ) -> None:
         """Create the pipeline. `attester` records the provenance of each merge.
 
-        With `quiet`, successful merges are not printed.
+        `prove` runs the proof of a task that has nothing to merge. With `quiet`, successful merges are not printed.
         """
         self._repository = repository
         self._stages = stages
@@ -154,6 +155,7 @@ class Pipeline:
         self._say = say
         self._attester = attester
         self._hold = hold
+        self._prove = prove
         self._quiet = quiet
 
     def __call__(self, context: Context) -> HandOn | Release | Park:
@@ -192,6 +194,8 @@ class Pipeline:
 
     def _accept(self, candidate: Candidate) -> Outcome:
         """Get a task that changed nothing accepted, and then tick its checkbox in its Markdown plan."""
+        if held := self._prove(candidate):
+            return held
         decision: Outcome = Accepted(None)
         if not candidate.is_redundant or self._repository.landing.gates:
             decision = acceptance_of(candidate)
@@ -230,6 +234,8 @@ class Pipeline:
                 )
             case NeedsChanges():
                 return held_change.report(self._sent_back(candidate, outcome))
+            case events.ProofDecided():
+                return held_change.report(outcome)
             case Refused():
                 self._say(f"will not land: {candidate.title}: {outcome.why}")
                 return held_change.report(events.Stopped(Ending.REJECTED, outcome.why))

@@ -27,12 +27,13 @@ from tessera.landing.merging.approvals import hold_for_acceptance
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
 from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX, Stage
+from tessera.landing.merging.proof import Prover
 from tessera.landing.pull_requests import activity, merging, publishing, rounds, stopped, texts
 from tessera.landing.pull_requests.branch import Branches, describe_conflicts
 from tessera.landing.pull_requests.ci import Problem
 from tessera.landing.pull_requests.reconcile import Action, Do, Situation, next_action
 from tessera.landing.pull_requests.visit import IssueComments, Services, Visit
-from tessera.repository.blockers import Blocked
+from tessera.repository.blockers import NEEDS_ANSWER, Blocked
 from tessera.repository.checks.checker import Checker
 from tessera.repository.forges.model import (
     Comment,
@@ -56,6 +57,7 @@ class PullRequestTarget:
         repository: Repository,
         checker: Checker,
         destination: Destination,
+        prover: Prover,
         review: Stage,
         issue_comments: IssueComments,
         say: Callable[[str], object],
@@ -72,6 +74,7 @@ class PullRequestTarget:
             say,
             issue_comments,
             spec.drains,
+            prover,
         )
         self._destination = destination
         self._review = review
@@ -122,7 +125,7 @@ class PullRequestTarget:
         if action.do is not Do.PUBLISH:
             return self._perform(visit, situation, action)
         if delivery.is_empty(visit.candidate.output) and not visit.state.is_pushed:
-            return publishing.withdraw(visit)
+            return self._services.prover.hold_on_target(visit.candidate) or publishing.withdraw(visit)
         if not visit.state.is_pushed and (
             hold := hold_for_acceptance(self._services.repository, visit.candidate)
         ):
@@ -277,7 +280,7 @@ def _cancellations(visit: Visit, comments: list[Comment]) -> list[str]:
 
 
 def _hold_for_review(visit: Visit, review: Stage, pull_request: PullRequest | None) -> Outcome | None:
-    """Hold back a pull request until it has the approvals that `[review]` requires.
+    """Hold back a pull request until its proof holds, and it has the approvals that `[review]` requires.
 
     Return None if it has them all. Otherwise return `Postponed` or `NeedsApproval` while a review is pending,
     `NeedsChanges` if changes are needed, or `Refused` if the work was rejected.
@@ -286,7 +289,7 @@ def _hold_for_review(visit: Visit, review: Stage, pull_request: PullRequest | No
     while a pull request is open. Verdicts are saved, so a reviewer is not asked twice.
     """
     state = visit.state
-    outcome = review(visit.candidate)
+    outcome = visit.services.prover(visit.candidate) or review(visit.candidate)
     if isinstance(outcome, Refused):
         return publishing.close(visit, outcome)
     if isinstance(outcome, NeedsChanges) and state.is_pushed:
@@ -315,7 +318,7 @@ def _read_head(visit: Visit) -> None:
 
 
 def _ask_once(visit: Visit, needs: NeedsApproval) -> str:
-    """Ask a person to review the commit, unless that question is already open. Return its id."""
+    """Ask for a review or a decision, unless that question is already open. Return its id."""
     context = visit.context
     for asked in team_tasks.own_questions(context, needs.purpose):
         if asked.subject == needs.subject and asked.answered_at is None:
@@ -326,5 +329,5 @@ def _ask_once(visit: Visit, needs: NeedsApproval) -> str:
         purpose=needs.purpose,
         subject=needs.subject,
     )
-    visit.services.say(needs.notice)
+    visit.services.say(needs.notice or f"{NEEDS_ANSWER}: {visit.candidate.title}: {needs.question}")
     return asked.question_id

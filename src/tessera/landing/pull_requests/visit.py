@@ -27,6 +27,7 @@ from tessera.landing.lifecycle import pull_request_state
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Postponed
 from tessera.landing.lifecycle.pull_request_state import State
 from tessera.landing.merging.candidate import Candidate
+from tessera.landing.merging.proof import Prover
 from tessera.landing.pull_requests import activity
 from tessera.landing.pull_requests.branch import Branches
 from tessera.queue.models import Note
@@ -69,6 +70,7 @@ class Services:
     say: Callable[[str], object]
     issue_comments: IssueComments
     drains: bool
+    prover: Prover
 
 
 class Visit:
@@ -167,11 +169,13 @@ class Visit:
         ]
 
     def check(self, commit: str, tip: str) -> str | None:
-        """Run the `[landing]` check command on `commit`, on this machine rather than in CI.
+        """Run the task's proof and the `[landing]` check on `commit`, on this machine rather than in CI.
 
-        Return a description of the failure, or None if the check passes. The check is skipped if `commit` has
+        Return a description of the failure, or None if both pass. The check is skipped if `commit` has
         the same tree as the most recent commit that passed.
         """
+        if why := self.services.prover.failure(self.candidate, commit):
+            return why
         command = self.services.repository.landing.tests
         tree = self.branches.tree(commit)
         if not command or (self.state.checked and self.state.checked.tree == tree):

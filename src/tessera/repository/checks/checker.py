@@ -19,6 +19,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from tessera.changes.problems import Kind
+from tessera.changes.proofs import NO_SANDBOX
 from tessera.core.error_causes import error_summary
 from tessera.core.system.file_lock import locked
 from tessera.core.text.safe_text import shortened
@@ -78,6 +80,11 @@ class Checker:
         self._workspaces = workspaces
         self._place = CheckWorktree(workspaces)
 
+    @property
+    def has_sandbox(self) -> bool:
+        """True if its commands run in a sandbox."""
+        return self._workspaces.sandbox is not None
+
     @contextmanager
     def worktree(self, commit: str) -> Iterator[Worktree]:
         """Context manager that locks the shared check worktree, resets it to `commit` and yields it.
@@ -128,7 +135,7 @@ class Checker:
             known = results.read_known_failures(state).failing
             branches = (repository.target, repository.parent_branch)
             blank = CheckResult(
-                in_sandbox=self._workspaces.sandbox is not None,
+                in_sandbox=self.has_sandbox,
                 excused=frozenset(excused).union(*(known.get(name, ()) for name in branches)),
                 conditions=inputs.conditions,
                 started_at=repository.runtime.now_us(),
@@ -149,31 +156,32 @@ class Checker:
             self._say(Detail(f"{label}: {result.summary}"))
         return result
 
-    def run_command(
+    def run_proof(
         self,
         commit: str,
-        command: str,
+        command_in: Callable[[Worktree], AbstractContextManager[str]],
         should_stop: Callable[[], bool],
         *,
         label: str,
-        provide: Callable[[Worktree], object],
     ) -> CommandResult:
         """Run a task's proof command on `commit` in place of the check, and return its result.
 
-        It gets a new installation, to which `provide` may add files, and the check's time limit. No test is
-        excused, and no result is stored or reused.
+        It gets a new installation, and the check's time limit. No test is excused, and no result is stored or
+        reused. `command_in` adds the files that the command needs to the worktree, and yields the command.
 
         Raises:
             SetupFailed: The install or setup command has failed.
-            Stopped, Blocked, HostsNeeded, Failed: As for `run`.
+            Blocked: There is no sandbox, or the worktree cannot be created.
+            Stopped, HostsNeeded, Failed: As for `run`.
         """
+        if not self.has_sandbox:
+            raise Blocked(Kind.SETUP, f"{NO_SANDBOX}. Remove `enabled = false` under [sandbox].")
         with self._place.lock():
             worktree = self._place.create(commit)
             try:
                 run = self._new_run(worktree, commit, should_stop)
                 self._set_up(run, label, is_installed=False)
-                provide(worktree)
-                with self._announced(label, "the proof", command):
+                with command_in(worktree) as command, self._announced(label, "the proof", command):
                     result = self._workspaces.launcher(worktree).run(
                         command,
                         env=run.env,

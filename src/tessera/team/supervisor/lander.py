@@ -26,6 +26,7 @@ from tessera.landing.merging import approvals, branch_check, destinations
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.merge_queue import MergeQueue
 from tessera.landing.merging.pipeline import FetchWork, Hold, MergeTarget, Pipeline, Stage
+from tessera.landing.merging.proof import Prover
 from tessera.landing.merging.repair_order import Repairs
 from tessera.landing.merging.turns import POLL_SECONDS, Turns
 from tessera.landing.provenance.attester import Attester
@@ -191,6 +192,7 @@ def _lane(
     # A pull request can stay open for days, so no other waits for it.
     hold: Hold = (lambda *_: None) if repository.uses_pull_requests else repairs.hold
     comments = None
+    prover = Prover(repository, checker, destination, say)
     if forge is not None and spec.forge is not None:
         from tessera.landing.issues.relay import UnreadComments
 
@@ -201,19 +203,22 @@ def _lane(
         assert forge is not None
         assert comments is not None
         target: MergeTarget = PullRequestTarget(
-            spec, forge, repository, checker, destination, review, comments, say, runtime
+            spec, forge, repository, checker, destination, prover, review, comments, say, runtime
         )
     else:
 
         def last_stage(candidate: Candidate) -> Outcome | None:
             unread = comments.hold(candidate) if comments else None
-            return unread or (review(candidate) if candidate.awaits_approval() else None)
+            assert candidate.checked is not None
+            held = unread or prover.hold(candidate, candidate.checked.commit)
+            return held or (review(candidate) if candidate.awaits_approval() else None)
 
         stages += [
+            prover,
             partial(approvals.hold_for_acceptance, repository),
             *([comments.hold_early] if comments else []),
             review,
         ]
         target = MergeQueue(repository, checker, destination, turns, hold, say, runtime, last_stage)
-    pipeline = Pipeline(repository, stages, target, say, attester, hold, quiet=quiet)
+    pipeline = Pipeline(repository, stages, target, say, attester, hold, prover.hold_on_target, quiet=quiet)
     return _Lane(pipeline, checker, repairs)

@@ -19,7 +19,7 @@ from tessera.changes.names import LIMITS_QUEUE, helper_queues
 from tessera.core.errors import Forbidden, InvalidState, NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.names import TEAM_QUEUE
-from tessera.core.purposes import is_for_person
+from tessera.core.purposes import SENDER_MAY_ANSWER, is_for_person
 from tessera.core.task_addresses import is_reserved, recipient_of, sender_of
 from tessera.library import Tessera
 from tessera.mcp.tool_catalog import Tool, internal
@@ -86,7 +86,7 @@ async def _answered_by(agent: AgentSession, tool: Tool, arguments: dict[str, Any
 
 
 async def _is_for_person(agent: AgentSession, question: Question) -> bool:
-    if question.purpose != "dependency":
+    if question.purpose not in SENDER_MAY_ANSWER:
         return is_for_person(question.purpose, question.subject)
     task = await agent.execute(internal("task"), {"task_id": question.task_id})
     return is_for_person(question.purpose, question.subject, is_delegated=bool(sender_of(task.labels)))
