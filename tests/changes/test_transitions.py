@@ -3,13 +3,14 @@
 import pytest
 from msgspec.structs import replace
 
-from tessera.changes.assignments import Assignment, Merge
+from tessera.changes.assignments import Assignment, Merge, Proof
 from tessera.changes.change import Cause, Change, Ending, Phase, Returned, Work
 from tessera.changes.events import (
     Accepted,
     Adopted,
     Merged,
     Overtaken,
+    ProofDecided,
     Redirected,
     SentBack,
     Stopped,
@@ -39,6 +40,7 @@ EVENTS = {
     "kept": Submitted(WORK, lands=False),
     "answered": Submitted(None, lands=False),
     "sent back": SentBack("why"),
+    "proof decided": ProofDecided(None),
     "merged": Merged(LANDED),
     "accepted": Accepted("ada"),
     "redirected": Redirected("why"),
@@ -59,7 +61,11 @@ BY_AGENTS = {
     "kept": (Ending.KEPT, Finish),
     "answered": (Ending.UNCHANGED, Finish),
 }
-DELIVERIES = {"merged": (Ending.LANDED, Finish), "accepted": (Ending.UNCHANGED, Finish)}
+DELIVERIES = {
+    "merged": (Ending.LANDED, Finish),
+    "accepted": (Ending.UNCHANGED, Finish),
+    "proof decided": (Phase.LANDING, Land),
+}
 TABLE = {
     "working": BY_PEOPLE | BY_AGENTS,
     "repairing": BY_PEOPLE | BY_AGENTS | {"overtaken": (Phase.LANDING, Land)},
@@ -124,3 +130,22 @@ def test_a_follow_up_competes_with_nothing_and_keeps_its_request_from_scratch():
     assert (attempt.contest, action.change.contest, action.change.follows) == ("a", None, "a")
     landing, _ = advance(action.change, Submitted(WORK, lands=True))
     assert restarted(landing) == action.change
+
+
+def test_a_decision_about_a_proof_outlasts_rounds_and_retries():
+    given = Assignment(proof=Proof("old"))
+    change, _ = advance(replace(LANDING, assignment=given), ProofDecided(Proof("new")))
+    change, _ = advance(change, Redirected("why", assignment=given))
+
+    assert change.assignment.proof == restarted(change).assignment.proof == Proof("new")
+
+
+@pytest.mark.parametrize(
+    ("ending", "must_fail"), [(Ending.LANDED, False), (Ending.UNCHANGED, False), (Ending.KEPT, True)]
+)
+def test_a_follow_up_must_only_keep_a_proof_passing(ending, must_fail):
+    delivered = replace(LANDING, assignment=Assignment(proof=Proof("command")), ending=ending)
+
+    _, action = advance(delivered, Redirected("why"))
+
+    assert action.change.assignment.proof == Proof("command", must_fail)

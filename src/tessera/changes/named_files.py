@@ -8,7 +8,7 @@ from __future__ import annotations
 import posixpath
 import re
 import shlex
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from fnmatch import fnmatchcase
 from itertools import pairwise
 from typing import Final
@@ -20,27 +20,27 @@ _PREFIX: Final = re.compile(r"!|\{|if|then|else|elif|do|while|until|env|xargs|co
 _SEARCHES: Final = frozenset(
     {"grep", "egrep", "fgrep", "rg", "ag", "ack", "find", "ls", "ls-files", "test", "[", "[[", "wc"}
 )
+# These may also feed a script to another program, so they count as searches only among their like.
+_PRINTERS: Final = frozenset({"cat", "head", "tail", "sort", "cut", "jq", "echo", "true", "exit", "cd"})
 _SELECTOR: Final = re.compile(r"::.*|(?::\d+)+$")  # of a test, after the name of its file
 
 
-def named_paths(command: str, *, with_searched: bool = True) -> list[str]:
-    """Return the words of `command` that may be paths or globs, relative to where it starts.
+def named_paths(command: str) -> list[str]:
+    """Return the words of `command` that may be paths or globs, relative to where it starts."""
+    paths = _paths(command, _names_in)
+    return [*paths, *(f"{module}.py" for module in _paths(command, _modules_in))]
 
-    Unless `with_searched` is set, omit those that only a program such as `grep` or `test` is given.
-    """
-    directory = "."
-    paths: list[str] = []
-    for words in _simple_commands(command, _NESTING_MAX):
-        program = next((word for word in words if not _PREFIX.fullmatch(word)), "")
-        if program == "cd":
-            directory = posixpath.join(directory, words[-1])
-            continue
-        is_skipped = program in _SEARCHES and "-exec" not in words and not with_searched
-        names = _pattern_files(words) if is_skipped else _names_in(words)
-        paths += (
-            posixpath.normpath(posixpath.join(start, name)) for name in names for start in (".", directory)
-        )
-    return [path for path in dict.fromkeys(paths) if path.partition("/")[0] not in ("", ".", "..")]
+
+def run_paths(command: str) -> list[str]:
+    """Return the named paths that are part of the command, without those that it only searches."""
+    programs = {_program_of(words) for words in _simple_commands(command, levels=0)}
+    searches = _SEARCHES | _PRINTERS if programs <= _SEARCHES | _PRINTERS else _SEARCHES
+
+    def names_in(words: list[str]) -> Iterator[str]:
+        is_search = _program_of(words) in searches and "-exec" not in words
+        return _pattern_files(words) if is_search else _names_in(words)
+
+    return _paths(command, names_in)
 
 
 def matching(names: Iterable[str], paths: Iterable[str]) -> list[str]:
@@ -51,6 +51,22 @@ def matching(names: Iterable[str], paths: Iterable[str]) -> list[str]:
 
 def _matches(parts: list[str], pattern: list[str]) -> bool:
     return parts == pattern or (len(parts) == len(pattern) and all(map(fnmatchcase, parts, pattern)))
+
+
+def _paths(command: str, names_in: Callable[[list[str]], Iterable[str]]) -> list[str]:
+    directory = "."
+    paths: list[str] = []
+    for words in _simple_commands(command, _NESTING_MAX):
+        if _program_of(words) == "cd":
+            directory = posixpath.join(directory, words[-1])
+            continue
+        for name in names_in(words):  # a subshell's `cd` ends with it, so both directories count
+            paths += (posixpath.normpath(posixpath.join(start, name)) for start in (".", directory))
+    return [path for path in dict.fromkeys(paths) if path.partition("/")[0] not in ("", ".", "..")]
+
+
+def _program_of(words: list[str]) -> str:
+    return next((word for word in words if not _PREFIX.fullmatch(word)), "")
 
 
 def _simple_commands(command: str, levels: int) -> Iterator[list[str]]:
@@ -78,16 +94,20 @@ def _tokens(command: str) -> list[str]:
 
 
 def _names_in(words: list[str]) -> Iterator[str]:
-    for previous, word in pairwise(["", *words]):
+    for word in words:
         yield word
         yield _SELECTOR.sub("", word).rpartition("=")[2].removeprefix("$PWD/")
-        if previous == "-m":  # a Python module
-            yield word.replace(".", "/") + ".py"
+    yield from _modules_in(words)
+
+
+def _modules_in(words: list[str]) -> Iterator[str]:
+    """Yield the Python modules that a command runs, as paths without an extension."""
+    return (word.replace(".", "/") for previous, word in pairwise(words) if previous == "-m")
 
 
 def _pattern_files(words: list[str]) -> Iterator[str]:
     """Yield the files from which a search reads what it looks for."""
-    is_test = not {"test", "[", "[["}.isdisjoint(words)  # its `-f` has another meaning
+    is_test = _program_of(words) in ("test", "[", "[[")  # its `-f` has another meaning
     for previous, word in pairwise(["", *words]):
         if (previous in ("-f", "--file") and not is_test) or word.startswith("--file="):
             yield word.removeprefix("--file=")

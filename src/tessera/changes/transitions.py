@@ -167,7 +167,7 @@ def _redirected(change: Change, event: Redirected) -> Step:
         return continued, RunAgent(author)
     first = replace(returned, causes=(event.cause,), summary="", failed=())
     alone = replace(assignment, merge=replace(assignment.merge, attempts=()))
-    if alone.proof and change.ending is Ending.LANDED:  # it now passes without the follow-up
+    if alone.proof and change.ending is not Ending.KEPT:  # it now passes on the target branch
         alone = replace(alone, proof=replace(alone.proof, must_fail_without=False))
     follow_up = Change("", alone, phase, returned=first, author=author, follows=change.change_id)
     return change, FollowUp(follow_up, event.title)

@@ -96,7 +96,11 @@ def independent(count: int) -> dict[str, dict[str, str]]:
 
 @contextmanager
 def lander(
-    project: Project, publish: bool = False, workspace: Workspace | None = None, **settings: Any
+    project: Project,
+    publish: bool = False,
+    workspace: Workspace | None = None,
+    sandbox: Sandbox | None = None,
+    **settings: Any,
 ) -> Iterator[list[str]]:
     """Run a lander with these `[landing]` settings in a thread. Yield the list of its messages."""
     messages: list[str] = []
@@ -108,7 +112,7 @@ def lander(
         landing=landing,
         workspace=workspace or Workspace(),
         poll_seconds=0.05,
-        sandbox=Sandbox(**NO_SANDBOX),
+        sandbox=sandbox or Sandbox(**NO_SANDBOX),
         provenance=Provenance(publish),
     )
 

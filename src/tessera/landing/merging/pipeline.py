@@ -147,7 +147,8 @@ class Pipeline:
     ) -> None:
         """Create the pipeline. `attester` records the provenance of each merge.
 
-        `prove` runs the proof of a task that has nothing to merge. With `quiet`, successful merges are not printed.
+        `prove` runs the proof of a task that has nothing to merge.
+        With `quiet`, successful merges are not printed.
         """
         self._repository = repository
         self._stages = stages

@@ -24,7 +24,7 @@ from tessera.changes.assignments import Proof
 from tessera.changes.change import Cause
 from tessera.changes.events import ProofDecided
 from tessera.changes.evidence import PROOF_KEY, evidence_in
-from tessera.changes.named_files import matching, named_paths
+from tessera.changes.named_files import matching, run_paths
 from tessera.changes.problems import Kind
 from tessera.core.documents import lenient
 from tessera.landing.lifecycle import attached_files, checkpoint
@@ -151,8 +151,8 @@ class Prover:
         git = self._git
         with_tests = gating.inspection_of(self._repository, candidate).tests_on_old_code(before, after)
         changed = trees.differences(git, before, after)
-        names = named_paths(proof.command, with_searched=False)
-        named = matching(names, changed) + _in_new_directories(names, changed, trees.files(git, before))
+        names = run_paths(proof.command)
+        named = matching(names, changed) + _created(names, changed, trees.files(git, before))
         tree = trees.edited(git, with_tests, {path: changed[path][1] for path in named})
         commit = git.text("commit-tree", "--no-gpg-sign", "-p", before, "-m", "Run the proof", tree)
         return commit, git.changed_files(before, commit)
@@ -190,7 +190,7 @@ class Prover:
         context = candidate.context
         assignment = candidate.change.assignment
         files = attached_files.provide(context.store, context.lease.task_id, assignment, worktree)
-        scripts = matching(named_paths(proof.command, with_searched=False), (file.path for file in files))
+        scripts = matching(run_paths(proof.command), (file.path for file in files))
         if scripts and candidate.work.base:
             for path in set(scripts).difference(trees.files(self._git, candidate.work.base)):
                 untrusted_files.remove(worktree.path, path)  # the author cannot replace the sender's script
@@ -198,12 +198,10 @@ class Prover:
             yield command
 
 
-def _in_new_directories(
-    names: Sequence[str], changed: Iterable[str], old_files: Collection[str]
-) -> list[str]:
-    """Return the `changed` files in those named directories that the change has created."""
-    named = {f"{name}/" for name in names}
-    new = tuple(start for start in named if not any(path.startswith(start) for path in old_files))
+def _created(names: Sequence[str], changed: Iterable[str], old_files: Collection[str]) -> list[str]:
+    """Return the files of the new directories and modules in `names`, as for `go run ./repro`."""
+    starts = (name + ending for name in names for ending in "/.")
+    new = tuple(start for start in starts if not any(path.startswith(start) for path in old_files))
     return [path for path in changed if path.startswith(new)]
 
 
