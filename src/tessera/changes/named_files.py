@@ -26,13 +26,12 @@ _SELECTOR: Final = re.compile(r"::.*|(?::\d+)+$")  # of a test, after the name o
 
 
 def named_paths(command: str) -> list[str]:
-    """Return the words of `command` that may be paths or globs, relative to where it starts."""
-    paths = _paths(command, _names_in)
-    return [*paths, *(f"{module}.py" for module in _paths(command, _modules_in))]
+    """Return the paths and globs that `command` needs: `run_paths`, and the Python modules that it runs."""
+    return [*run_paths(command), *(f"{module}.py" for module in _paths(command, _modules_in))]
 
 
 def run_paths(command: str) -> list[str]:
-    """Return the named paths that are part of the command, without those that it only searches."""
+    """Return the words that may be paths or globs below the root, unless `command` only searches them."""
     programs = {_program_of(words) for words in _simple_commands(command, levels=0)}
     searches = _SEARCHES | _PRINTERS if programs <= _SEARCHES | _PRINTERS else _SEARCHES
 

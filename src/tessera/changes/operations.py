@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from types import SimpleNamespace
 from typing import Any, Final
 
 import msgspec
@@ -268,6 +269,7 @@ class _Planner(Struct, frozen=True):
             task_groups.enable_checks(tx, missing_checks)
             tasks.add_all(tx, [new], "enqueued", self.caller.key_id, {})
             tx.save("save_code_change", records.change_row(task_id, first))
+            tx.save_any("copy_messages", [SimpleNamespace(task_id=task_id, serial=task.serial)])  # its files
             extension.write(tx)
 
         followed = replace(self.found.change, followed_by=task_id)
