@@ -250,7 +250,7 @@ def test_files_that_setup_generated_are_not_reported_as_the_agents(project: Proj
 
 
 def test_retrying_a_landing_that_was_sent_back_too_often_reaches_an_agent(project, workers, monkeypatch):
-    monkeypatch.setattr("tessera.landing.merging.pipeline.SENT_BACK_MAX", 0)
+    monkeypatch.setattr("tessera.landing.merging.repeated_failures.SENT_BACK_MAX", 0)
     project.store.define_queue("fixes", backoff_base_seconds=0)
     workers.task("a", "touch a.txt broken")
     workers.drain(check="test ! -e broken")

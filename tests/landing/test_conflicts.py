@@ -67,7 +67,7 @@ def test_a_branch_that_waits_for_a_repair_is_reported_once(project, workers):
 
 
 def test_losing_a_race_uses_up_no_round(project, workers, monkeypatch):
-    monkeypatch.setattr("tessera.landing.merging.pipeline.SENT_BACK_MAX", 1)
+    monkeypatch.setattr("tessera.landing.merging.repeated_failures.SENT_BACK_MAX", 1)
     workers.task("a", *["echo agent > shared"] * 4)
     for number in range(3):
         workers.work()

@@ -59,6 +59,7 @@ class Cause(StrEnum):
     PERSON = "person"
     PROOF = "proof"
     PULL_REQUEST = "pull-request"
+    RESOLUTION = "resolution"  # of a conflict, which has discarded one side
     REVIEWER = "reviewer"
     REDO = "redo"
     TAKE_OVER = "take-over"  # the round waits while a person works on the branch
@@ -75,6 +76,7 @@ REASONS: Final[dict[str, str]] = {
     Cause.PERSON: "a person has requested changes",
     Cause.PROOF: "its proof command fails",
     Cause.PULL_REQUEST: "its pull request needs attention",
+    Cause.RESOLUTION: "resolving a conflict has dropped one of its sides",
     Cause.REVIEWER: "a reviewer agent has requested changes",
     Cause.REDO: "of a follow-up request",
 }

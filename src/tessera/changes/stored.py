@@ -23,6 +23,9 @@ REMOVES_FILES: Final = "removes_files"
 # In an agent's output: it has merged the target's base, which is a change even if no file differs.
 MERGES_BASE: Final = "merges_base"
 WARNINGS: Final = "warnings"  # in the output of an agent's task: a list of texts for the user
+INTENDED_FAILURE: Final = "intended_failure"  # in an agent's output: why its work must fail the check
+# Starts the subject of a note on a landed change, some of whose work a later commit has dropped.
+DROPPED_BY: Final = "dropped by "
 NOT_INSTALLED: Final = (
     "Tessera installs nothing in the user's checkout, so run the project's install command."
 )

@@ -174,6 +174,9 @@ def turn(session: str, prompt: str, model: str) -> str:
         elif word == "justify":
             call("report", outcome="done", message="", justification=rest)
             has_reported = True
+        elif word == "intend":  # report that the check is meant to fail
+            call("report", outcome="done", message="", intended_failure=rest)
+            has_reported = True
         elif word == "ask":
             call("ask", question=rest)
         elif word == "crash" and rest in ("always", os.environ["TESSERA_ATTEMPT"]):

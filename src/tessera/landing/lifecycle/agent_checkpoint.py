@@ -42,6 +42,7 @@ class Report(Struct, frozen=True):
     message: str = ""
     changes: str = ""  # the digest of the worktree's changes at the time of the report
     justification: str | None = None  # for changes that the gates would hold back
+    intended_failure: str | None = None  # why the task requires that the check fails
 
     @property
     def is_success(self) -> bool:
@@ -84,7 +85,7 @@ class Reported(_Phase, frozen=True):
 
     answer: str
     outcome: Outcome = "no_change"  # or "done"; it matters only if the commit changes nothing
-    is_reply: bool = False  # the agent has declined to change anything, so its answer describes no code
+    is_reply: bool = False  # a further round has changed no file, so its answer describes no code
 
 
 class Committed(_Phase, frozen=True):
@@ -151,6 +152,7 @@ class Checkpoint(Struct):
     # The agent
     model: str | None = None  # as the program reports it, or else as configured
     requested_model: str = ""  # see `Assignment.model`
+    requested_effort: str = ""  # see `Assignment.effort`
     account: str | None = None
     choice: str = ""  # the `Choice.key` of the program and settings in use
     continues: str = ""  # the session of the task's previous round, until it has received the feedback
@@ -167,8 +169,10 @@ class Checkpoint(Struct):
     sent: list[str] = []  # the messages and instructions that were put into a prompt; see `Mailbox`
     heard: list[str] = []  # the ids of the messages that count as read
     query: Query | None = None
+    team_prompt: str | None = None  # the start of its `prompt` setting, if this attempt began a conversation
     # For the task's result
     justification: str = ""  # from the agent's latest report
+    intended_failure: str = ""  # likewise
     warnings: list[str] = []
 
     @property

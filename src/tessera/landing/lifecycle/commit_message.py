@@ -1,8 +1,8 @@
-"""Compose the commit message for a task's work: its title, the agents' summaries, and who wrote it.
+"""Compose the commit message for a task's work: its title, its summary, and who wrote it.
 
 Several agents can contribute to one commit. Work that is sent back gets another *round*. A *call*, the task
 of an agent that works for a workflow, can also continue the work of an earlier call. `contributions` follows
-both.
+both. A round that changes files summarizes the whole change again, so earlier claims do not outlive it.
 
 Why: docs/decisions/coding-agents.md#a-commit-describes-the-whole-change
 """
@@ -55,15 +55,20 @@ HAS_CONFLICTS: Final = "has_conflicts"  # in the merge worker's checkpoint: the 
 _WITHOUT_AGENT: Final = (Cause.TAKE_OVER, Cause.HAND_BACK)
 
 
-def compose(title: str, answers: Sequence[str], trailers: Iterable[tuple[str, str | None]]) -> str:
+def compose(
+    title: str,
+    answers: Sequence[str],
+    trailers: Iterable[tuple[str, str | None]],
+    replaced: Sequence[str] = (),
+) -> str:
     """Build a commit message from the task's `title`, the agent's `answers` and `trailers`.
 
-    There are several answers, oldest first, if the agent has revised its work. A trailer without a value is
-    omitted.
+    There are several answers, oldest first, if a workflow's calls have built on each other. Of the earlier,
+    `replaced` answers, only the subject and the trailers are kept. A trailer without a value is omitted.
     """
-    subjects = [subject for text in answers for subject in subjects_in(text)]
-    texts = [_SUBJECT.sub("", summary_of(text)) for text in answers]
-    summaries = dict.fromkeys(_STATED_TRAILER.sub("", text).strip() for text in texts)
+    subjects = [subject for text in (*replaced, *answers) for subject in subjects_in(text)]
+    texts = [_SUBJECT.sub("", summary_of(text)) for text in (*replaced, *answers)]
+    summaries = dict.fromkeys(_STATED_TRAILER.sub("", text).strip() for text in texts[len(replaced) :])
     stated = [trailer for text in texts for trailer in _STATED_TRAILER.findall(text)]
     paragraphs = [subjects[-1] if subjects else title, *filter(None, summaries)]
     # Tessera's trailers get their own paragraph, even if the summary ends in lines such as "Tests: 3 passed".
@@ -136,6 +141,7 @@ class Contribution(NamedTuple):
     summary: str = ""
     is_repair: bool = False
     message: str = ""
+    is_whole: bool = False  # its summary replaces the earlier ones
 
     @property
     def name(self) -> str:
@@ -161,7 +167,15 @@ def message_for(context: Context, saved: agent_checkpoint.Checkpoint, title: str
         *(("Continued-By", name) for name in continued_by),
         *(("Repaired-By", name) for name in repaired_by),
     ]
-    return compose(title, [part.summary for part in parts], trailers)
+    standing = standing_summaries(parts)
+    replaced = [part.summary for part in parts[: len(parts) - len(standing)]]
+    return compose(title, standing, trailers, replaced)
+
+
+def standing_summaries(parts: Sequence[Contribution]) -> list[str]:
+    """Return the summaries that no later one has replaced, oldest first. Some may be empty."""
+    first = max((index for index, part in enumerate(parts) if part.is_whole), default=0)
+    return [part.summary for part in parts[first:]]
 
 
 def earlier_message(context: Context, saved: agent_checkpoint.Checkpoint) -> str:
@@ -232,14 +246,22 @@ def _contribution(store: Tessera, found: StoredChange, of_round: Round) -> Contr
     if cause in _WITHOUT_AGENT:
         return Contribution(None, None, summary)
     saved = agent_checkpoint.read(of_round.agent)
-    if cause and ((saved and saved.is_reply) or _resolves_conflicts(store, found, of_round)):
+    is_aside = bool(cause) and ((saved and saved.is_reply) or _resolves_conflicts(store, found, of_round))
+    # By giving a subject, an agent corrects the message even in a round that describes no code.
+    if is_aside and not subjects_in(summary):
         summary = ""
     return Contribution(
         *((saved.program, saved.model) if saved else _named_in(output)),
         summary,
         is_repair=cause not in (None, Cause.REDO),
         message=output.get("message", ""),
+        is_whole=bool(cause) and (not is_aside or _has_body(summary)),
     )
+
+
+def _has_body(answer: str) -> bool:
+    """Return True if an answer has more than a subject and trailers."""
+    return bool(_STATED_TRAILER.sub("", _SUBJECT.sub("", summary_of(answer))).strip())
 
 
 def cause_of(change: Change, of_round: Round) -> str | None:
@@ -251,7 +273,7 @@ def cause_of(change: Change, of_round: Round) -> str | None:
 
 def _resolves_conflicts(store: Tessera, found: StoredChange, of_round: Round) -> bool:
     """Return True if a round was only to resolve conflicts. Its cause alone does not always say so."""
-    if cause_of(found.change, of_round) == Cause.CONFLICT:
+    if cause_of(found.change, of_round) in (Cause.CONFLICT, Cause.RESOLUTION):
         return True
     returned = found.change.returned
     earlier = [each for each in found.rounds if each.number < of_round.number]

@@ -47,8 +47,8 @@ def history(store: Tessera, found: StoredChange) -> tuple[list[Round], list[str]
     for each in unlanded_rounds(store, replace(found, rounds=[])):
         landing = landing_of(store, each.task_id)
         task_ids += [each.task_id, *(landing.task_ids if landing else ())]
-        saved = landing.rounds[-1].landing if landing and landing.rounds else None
-        rounds.append(replace(each, landing=saved))
+        tried = landing.rounds[-1] if landing and landing.rounds else Round(0, "", landing=None)
+        rounds.append(replace(each, landing=tried.landing, why=tried.why, cause=tried.cause))
     earlier_ids = [task_id for task_id in dict.fromkeys(task_ids) if task_id not in found.task_ids]
     return rounds, [*earlier_ids, *found.task_ids]
 

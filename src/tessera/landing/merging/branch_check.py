@@ -107,7 +107,7 @@ class BranchCheck:
             failure = result.failure_beyond(last_known)
             if failure is None:
                 return True
-            return result.finished_at >= outage_ended_at and (result.runs > 1 or self._is_repeated(failure))
+            return result.finished_at >= outage_ended_at and (result.runs > 1 or self._is_expected(failure))
 
         result = self._run(commit, is_conclusive)
         failed = set(result.named(Status.FAILED))
@@ -168,10 +168,14 @@ class BranchCheck:
         )
         return not times_sent_back and not is_fresh and not (failure and failure.tests and is_recent)
 
-    def _is_repeated(self, failure: CheckFailure) -> bool:
-        """Return True if a single branch was sent back for the same failure, which is therefore not flaky."""
-        returned = self.group[0].change.returned if len(self.group) == 1 else None
-        return returned is not None and _is_same_failure(returned.why, failure)
+    def _is_expected(self, failure: CheckFailure) -> bool:
+        """Return True if a single branch was sent back for the same failure, or its agent expects one."""
+        if len(self.group) > 1:
+            return False
+        (candidate,) = self.group
+        returned = candidate.change.returned
+        is_same = returned is not None and is_same_failure(returned.why, failure.describe(MERGED))
+        return is_same or bool(candidate.intended_failure)
 
     def _run_target(self, reuses: Reuses) -> CheckResult:
         result = self._run(self.base, reuses, f"{self.repository.target} on its own")
@@ -227,16 +231,11 @@ def blame(
     A branch that changes the target's failure goes back once, because the fix may be its task.
     """
     why = failure.describe(MERGED)
-    advice_given = [_answer_text(asked) for asked in _answers(candidate.context) if not _is_retry(asked)]
-    quoted_advice = "".join(f"\n\nThe user was shown this, and has answered: {each}" for each in advice_given)
+    answers = advice_given(candidate.context)
+    quoted_advice = "".join(f"\n\nThe user was shown this, and has answered: {each}" for each in answers)
     if target_failure is None:
         returned = candidate.change.returned
-        if (
-            not advice_given
-            and failure.has_timed_out
-            and returned
-            and _is_same_failure(returned.why, failure)
-        ):
+        if not answers and failure.has_timed_out and returned and is_same_failure(returned.why, why):
             advice = (
                 f"An agent could not fix that. Raise `timeout_seconds` under [landing] in {config.FILE}, or"
             )
@@ -244,7 +243,7 @@ def blame(
         return NeedsChanges(why + quoted_advice, has_failed=True)
     was_sent_back = Cause.MERGE_QUEUE in candidate.causes
     is_targets_fault = was_sent_back or failure.is_like(target_failure) or target_failure.cannot_run
-    if advice_given or not is_targets_fault:
+    if answers or not is_targets_fault:
         other = failure_line(target_failure.describe(target))
         return NeedsChanges(f"{why}\n\n{NOT_YOUR_FAILURE} {other}{quoted_advice}", has_failed=True)
     try:
@@ -256,6 +255,11 @@ def blame(
         advice += " The check has no git-ignored files unless [workspace] installs or copies them."
     where = f"{target}, even without this branch"
     return Blocked(Kind.TARGET_FAILS, f"{target_failure.describe(where)}{target_failure.hint}\n{advice}")
+
+
+def advice_given(context: Context) -> list[str]:
+    """Return the user's answers about the current landing's failed check that are meant for an agent."""
+    return [_answer_text(asked) for asked in _answers(context) if not _is_retry(asked)]
 
 
 def retried_at(context: Context) -> str | None:
@@ -289,9 +293,9 @@ def _is_retry(asked: Question) -> bool:
     return _answer_text(asked).strip(" .`").lower() == RETRY
 
 
-def _is_same_failure(why: str, failure: CheckFailure) -> bool:
-    """Return True if a branch that was sent back for `why` seems to have had the same `failure`."""
-    return cause_of(failure_line(why)) == cause_of(failure_line(failure.describe(MERGED)))
+def is_same_failure(why: str, other: str) -> bool:
+    """Return True if two reasons for sending a branch back seem to describe the same failure."""
+    return cause_of(failure_line(why)) == cause_of(failure_line(other))
 
 
 @contextmanager

@@ -7,6 +7,7 @@ check and the approvals of the previous one, as a `Reply`.
 from __future__ import annotations
 
 import dataclasses
+import re
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
@@ -16,11 +17,11 @@ from msgspec.structs import replace
 
 from tessera.changes import acceptance
 from tessera.changes.change import Cause, Change, Work
-from tessera.changes.evidence import Evidence, evidence_in
+from tessera.changes.evidence import Compared, Evidence, evidence_in
 from tessera.changes.lookups import find_change, latest_output
 from tessera.changes.models import Round
 from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, Review, review_in
-from tessera.changes.stored import REMOVES_FILES, Accepted, Checked, Record, Refused
+from tessera.changes.stored import INTENDED_FAILURE, REMOVES_FILES, Accepted, Checked, Record, Refused
 from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
 from tessera.core.purposes import Subject
@@ -32,13 +33,13 @@ from tessera.landing.lifecycle.held_change import held
 from tessera.landing.lifecycle.outcomes import NeedsApproval
 from tessera.landing.lifecycle.work import title_of, work_in
 from tessera.queue.models import Question, TaskView
-from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.repository.permissions.rules import ALLOW
 from tessera.worker import Context, Failed
 
 REDUNDANT_KEY: Final = "redundant"  # in the checkpoint
 _REPLY_KEY: Final = "reply"
+_INTENT: Final = re.compile(r"^[ *`]*INTENDED FAILURE[*`]*:[ *`]*(\S.*)", re.MULTILINE)
 
 
 class Reply(Struct, frozen=True):
@@ -64,6 +65,7 @@ class Candidate:
     rounds: tuple[Round, ...]  # whose work lands with it, oldest first; the last is this one
     task_ids: tuple[str, ...]  # of the tasks that have worked on it, oldest first; the last is the leased one
     is_redundant: bool = False  # the target branch got the same changes in another way
+    compared: Compared = Compared()  # noqa: RUF009 - it is immutable
     reply: Reply | None = None
     checked: Checked | None = None  # set once its merge has passed the check, if there is one, and the gates
 
@@ -88,6 +90,11 @@ class Candidate:
         return str(self.output.get("answer") or "")
 
     @property
+    def intended_failure(self) -> str:
+        """Why the work must fail the check, if the agent's report or a marked line of its answer says so."""
+        return str(self.output.get(INTENDED_FAILURE) or " ".join(_INTENT.findall(self.answer))).strip()
+
+    @property
     def is_withdrawn(self) -> bool:
         """True if its task has lost its lease, or the worker is stopping."""
         return self.context.lost or self.context.stopping
@@ -97,6 +104,18 @@ class Candidate:
         """The reasons why this work was returned to its agent for changes, one per earlier round."""
         returned = self.change.returned
         return returned.causes if returned else ()
+
+    def earlier_commits(self) -> set[str]:
+        """Return the ids of the earlier versions of this work, and of its pull request."""
+        commits = set[str | None]()
+        for earlier in self.rounds[:-1]:
+            if work := work_in(earlier.output):
+                commits.add(work.commit)
+            if state := pull_request_state.read(earlier.landing):
+                commits.add(state.record.head)
+        if returned := self.change.returned:
+            commits |= {returned.commit, returned.pull_request.head if returned.pull_request else None}
+        return set(filter(None, commits))
 
     def subtask_ids(self) -> list[str]:
         """Return the ids of the subtasks whose work lands with it: those of all of a workflow's calls."""
@@ -189,19 +208,20 @@ def acceptance_of(candidate: Candidate, what: str = "") -> Accepted | Refused | 
                 f"it changed {'too little' if what else 'nothing'}, and a person has refused that",
             )
     task_id = candidate.change_id
-    text = delivery.describe(candidate.title, output, what)
+    dropped = (each.text for each in candidate.compared.dropped)
+    text = " ".join([*dropped, delivery.describe(candidate.title, output, what)])
     notice = f"needs acceptance: {shortened(candidate.title, 100)}: {acceptance.command_for(task_id)}"
     return NeedsApproval(text, "acceptance", {"task": task_id}, acceptance.ANSWER_SCHEMA, notice)
 
 
-def with_reply(repository: Repository, candidate: Candidate) -> Candidate:
+def with_reply(candidate: Candidate) -> Candidate:
     """Return `candidate`, with its `reply` and its earlier commit message if its agent has only replied."""
     returned = candidate.change.returned
     if candidate.is_unchanged or not returned or returned.cause not in (Cause.COMMENTS, Cause.PULL_REQUEST):
         return candidate
     reply = lenient.convert(candidate.context.handover.checkpoint, Reply, key=_REPLY_KEY)
     has_history = len(candidate.rounds) > 1
-    if reply is None and has_history and _adds_nothing(repository, candidate.work, returned.commit):
+    if reply is None and has_history and candidate.compared.is_unchanged:
         reply = _inherit(candidate)
     if reply is None:
         return candidate
@@ -211,18 +231,6 @@ def with_reply(repository: Repository, candidate: Candidate) -> Candidate:
 def risks_in(subject: Subject) -> Subject:
     """Return the subject of a request for approval, without the names that change in each round."""
     return {name: fact for name, fact in subject.items() if name not in ("branch", "commit")}
-
-
-def _adds_nothing(repository: Repository, work: Work, given: str) -> bool:
-    """Return True if `work` has exactly the files of the commit `given`, merged with the target."""
-    git = repository.clone.git
-    if not (work.base and repository.obtain(work.commit) and repository.obtain(given)):
-        return False
-    if git.is_ancestor(work.base, given):
-        return git.tree(given) == git.tree(work.commit)
-    with suppress(GitError):  # a conflict, or git older than 2.38
-        return git.text("merge-tree", "--write-tree", work.base, given) == git.tree(work.commit)
-    return False
 
 
 def _inherit(candidate: Candidate) -> Reply:

@@ -11,8 +11,9 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from tessera.changes import evidence
-from tessera.changes.change import Cause, Work
+from tessera.changes.change import Cause, Phase, Work
 from tessera.changes.git_history.presence import SOURCE_TRAILER
+from tessera.changes.lookups import all_changes
 from tessera.changes.problems import Kind
 from tessera.landing.gates import findings
 from tessera.landing.lifecycle.commit_message import (
@@ -33,7 +34,8 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import SIGNING_SECONDS, Worktree
 
 FILES_SHOWN_MAX: Final = 50
-_ABOUT_WHOLE_CHANGE: Final = (SOURCE_TRAILER, findings.BEHAVIOR_TRAILER, evidence.TRAILER)  # trailers
+DROPPED_TRAILER: Final = "Dropped"
+_ABOUT_WHOLE_CHANGE: Final = (SOURCE_TRAILER, findings.BEHAVIOR_TRAILER, evidence.TRAILER, DROPPED_TRAILER)
 
 
 class History:
@@ -85,7 +87,7 @@ class History:
             for commit_id in work.includes
             if commit_id not in excluded and not self._git.is_ancestor(commit_id, start)
         ]
-        sources = [(SOURCE_TRAILER, commit) for commit in (*included, work.commit)]
+        sources = source_trailers(candidate, [*included, work.commit])
         bases = merged_bases.find(self._repository, candidate, onto)
         if strategy in (None, "merge") and not excluded and self._can_keep_commits(onto, work.commit, bases):
             subject = "" if strategy else f"Merge {work.branch}\n\n"
@@ -219,8 +221,24 @@ def message_of(candidate: Candidate) -> str:
     if tests := findings.read_verdict(candidate.context).behavior:
         message = with_trailers(message, [(findings.BEHAVIOR_TRAILER, tests)])
     message = with_trailers(message, [(evidence.TRAILER, candidate.evidence().line)])
+    message = with_trailers(message, [(DROPPED_TRAILER, each.text) for each in candidate.compared.dropped])
     title = _given_title(candidate)
     return without_ci_markers(with_subject(message, title) if title else message)
+
+
+def source_trailers(candidate: Candidate, commits: Sequence[str]) -> list[tuple[str, str]]:
+    """Return the trailers that name the `commits` which a landed commit replaces.
+
+    The change's own earlier rounds are left out, unless other work may build on them. Any call of a workflow
+    can, and so could a dependent task in version 0.9.
+    """
+    omitted = set() if candidate.change.source else candidate.earlier_commits() - {candidate.work.commit}
+    if omitted.intersection(commits):
+        store = candidate.context.store
+        for other in all_changes(store, candidate.task.queue, phase=Phase.LANDING, unfinished=True):
+            if other.change.work and other.change.change_id != candidate.change.change_id:
+                omitted -= set(other.change.work.includes)
+    return [(SOURCE_TRAILER, commit) for commit in commits if commit not in omitted]
 
 
 def _given_title(candidate: Candidate) -> str:

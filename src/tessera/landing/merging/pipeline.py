@@ -17,7 +17,7 @@ import msgspec
 
 from tessera.changes import events
 from tessera.changes.change import Cause, Ending, Work
-from tessera.changes.failures import LINE_CHARS_MAX, failure_line
+from tessera.changes.failures import failure_line
 from tessera.changes.problems import Kind
 from tessera.changes.stored import Accepted, Excerpt, Landed, Refused
 from tessera.core.errors import TesseraError
@@ -37,7 +37,7 @@ from tessera.landing.lifecycle.outcomes import (
     Postponed,
     Redundant,
 )
-from tessera.landing.merging import destinations, merged_bases
+from tessera.landing.merging import comparison, destinations, merged_bases, repeated_failures
 from tessera.landing.merging.candidate import REDUNDANT_KEY, Candidate, acceptance_of, load, with_reply
 from tessera.landing.merging.destinations import Destination
 from tessera.repository import blockers, transcript
@@ -54,7 +54,6 @@ from tessera.worker import Context, Failed, Park, Release
 from tessera.worker.outages import wait_out_outages
 from tessera.worker.outcomes import HandOn
 
-SENT_BACK_MAX: Final = 5  # after this many times the task fails; a retry allows one more
 QUESTION_CHARS_MAX: Final = 1_500
 EXCERPTS_LOGGED_MAX: Final = 3
 MANIFESTS_MAX: Final = 10
@@ -167,11 +166,14 @@ class Pipeline:
         state = self._repository.clone.state
         blocked_hosts.apply_answers(context, state)
         try:
+            candidate = comparison.with_comparison(self._repository, candidate)
+            if unexplained := comparison.hold_for_explanation(candidate):
+                return self._conclude(candidate, unexplained)
             if candidate.is_unchanged:
                 return self._conclude(candidate, self._accept(candidate))
             if postponed := self._hold(candidate, ()):
                 return self._conclude(candidate, postponed)
-            candidate = with_reply(self._repository, candidate)
+            candidate = with_reply(candidate)
             for stage in self._stages:
                 outcome = stage(candidate)
                 if outcome is not None:
@@ -225,6 +227,9 @@ class Pipeline:
         if isinstance(outcome, Landed):
             outcome = _with_worth_reading(outcome, self._repository, candidate)
             outcome = msgspec.structs.replace(outcome, evidence=candidate.evidence().line)
+            if not outcome.left_out:
+                outcome = msgspec.structs.replace(outcome, remarks=comparison.remarks(candidate))
+                comparison.notify_earlier_tasks(candidate, outcome)
             self._attester.record(candidate, outcome)
         blockers.resolve(candidate.context)
         match outcome:
@@ -241,8 +246,9 @@ class Pipeline:
                 self._say(f"will not land: {candidate.title}: {outcome.why}")
                 return held_change.report(events.Stopped(Ending.REJECTED, outcome.why))
             case Accepted():
-                self._say(f"accepted without changes: {candidate.title}")
-                if candidate.work.branch:
+                dropped = "".join(f"\n  {each.text}" for each in candidate.compared.dropped)
+                self._say(f"accepted without changes: {candidate.title}{dropped}")
+                if candidate.work.branch and not comparison.has_lost_own_work(candidate):
                     self._delete_branches(candidate, candidate.task_ids)
                 return held_change.report(events.Accepted(outcome.accepted_by), then=self._attester.finish)
         assert isinstance(outcome, Landed)
@@ -253,15 +259,7 @@ class Pipeline:
         """Return the event that gives the work back to an agent. Fail after too many rounds."""
         why = transcript.current().redact(needs.why)
         cause = needs.cause
-        causes = candidate.causes
-        is_at_limit = cause is Cause.MERGE_QUEUE and causes.count(cause) >= SENT_BACK_MAX
-        if is_at_limit and not held_change.is_retry_of_phase(candidate.context):
-            if len(why) > LINE_CHARS_MAX:  # displays keep only the start and the end
-                why = "\n".join([failure_line(why), *why.splitlines()[1:]])
-            raise Failed(
-                f"the work was sent back to an agent {len(causes)} times and still cannot land: {why}",
-                retry=False,
-            )
+        repeated_failures.require_repairable(candidate, msgspec.structs.replace(needs, why=why))
         record = needs.pull_request
         if needs.conflicts or (
             cause is Cause.PULL_REQUEST and record and record.purpose == RESOLVES_CONFLICTS

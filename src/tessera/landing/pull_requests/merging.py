@@ -10,7 +10,6 @@ import re
 import threading
 from typing import Final
 
-from tessera.changes.git_history.presence import SOURCE_TRAILER
 from tessera.changes.problems import Kind
 from tessera.changes.stored import Awaited, Checked, Landed, Refused
 from tessera.core.limits import SECOND_US
@@ -18,7 +17,7 @@ from tessera.landing.lifecycle.agent_checkpoint import ALREADY_LANDED
 from tessera.landing.lifecycle.commit_message import with_trailers
 from tessera.landing.lifecycle.outcomes import Outcome, Postponed
 from tessera.landing.merging import destinations
-from tessera.landing.merging.merge_commits import message_of
+from tessera.landing.merging.merge_commits import message_of, source_trailers
 from tessera.landing.pull_requests import activity, texts
 from tessera.landing.pull_requests.activity import Activity
 from tessera.landing.pull_requests.reconcile import Action
@@ -92,7 +91,7 @@ def _merge(visit: Visit, seen: Activity, action: Action) -> Outcome | str | None
     visit.save()
     if not destinations.announce_move(visit.context, head):
         return Postponed()
-    sources = [(SOURCE_TRAILER, commit) for commit in visit.sources]
+    sources = source_trailers(visit.candidate, visit.sources)
     message = with_trailers(texts.without_actions(message_of(visit.candidate)), sources)
     try:
         if visit.forge.merge(pull_request.number, head, _strategy(visit, seen, tip), message):

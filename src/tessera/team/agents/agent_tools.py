@@ -105,6 +105,10 @@ _REPORT: Final = Declaration(
                 "description": "Only if the task requires removing or weakening a test, or changing the"
                 " check: why. A person reads it.",
             },
+            "intended_failure": {
+                "type": "string",
+                "description": "Only if the task requires that the check fails, as for a failing test: why.",
+            },
         },
         "required": ["outcome", "message"],
     },

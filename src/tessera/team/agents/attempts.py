@@ -170,6 +170,7 @@ class Attempts:
             warnings=previous.warnings if previous and (rejected or interrupted) else [],
             given_up=previous.given_up if previous else [],
             requested_model=assignment.model,
+            requested_effort=assignment.effort,
             continues=author.session if author and worktree.path == author_path else "",
         )
         choice.record_in(saved)
@@ -445,6 +446,7 @@ def session_usd(context: Context, session: str) -> float:
 def _carry_over(previous: Checkpoint, saved: Checkpoint, *, has_commits: bool) -> None:
     """Keep the agent's report or result for a new attempt that has exactly the interrupted one's files."""
     saved.justification = previous.justification
+    saved.intended_failure = previous.intended_failure
     if isinstance(previous.phase, Reporting):
         saved.phase = previous.phase
     elif isinstance(previous.phase, Reported) and has_commits:

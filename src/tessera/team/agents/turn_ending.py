@@ -89,6 +89,8 @@ class Ending:
     def receive(self, report: Report) -> None:
         """Record a call of the `report` tool. A report that could end the task now survives a crash."""
         self._saved.justification = fitted(self._redact(report.justification or ""), MESSAGE_BYTES_MAX // 2)
+        intent = self._redact(report.intended_failure or "")
+        self._saved.intended_failure = fitted(intent, MESSAGE_BYTES_MAX // 4)
         self.report = report = Report(report.outcome, self._redact(report.message), self._changes())
         is_final = report.is_success and not (
             self._unseen() or self._running(seconds=0) or self._contradiction(report)

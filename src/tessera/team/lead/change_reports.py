@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from tessera.api.untrusted import quote
 from tessera.changes.assignments import Merge, assignment_in
+from tessera.changes.evidence import evidence_in
 from tessera.changes.git_history import reflog
 from tessera.changes.git_history.landed import Verdict
 from tessera.changes.git_history.reader import HEADS, Reader, Unreadable
@@ -22,9 +23,11 @@ from tessera.changes.models import StoredChange
 from tessera.changes.reviews.diffs import Diff
 from tessera.changes.reviews.display import revealed
 from tessera.changes.reviews.verdicts import COMMIT_CHARS_SHOWN
-from tessera.changes.stored import NOT_INSTALLED, WARNINGS, Advance, Checkpoint, Landed
+from tessera.changes.stored import DROPPED_BY, NOT_INSTALLED, WARNINGS, Advance, Checkpoint, Landed
 from tessera.core.canonical_json import json_text
 from tessera.core.documents import lenient
+from tessera.core.limits import PAGE_MAX
+from tessera.core.paging import all_items
 from tessera.core.redaction import redact
 from tessera.core.text.safe_text import shortened
 from tessera.library import Tessera
@@ -37,10 +40,27 @@ DESCRIPTION_CHARS_MAX: Final = 2_500
 _LOG_FORMAT: Final = "--format=%s%x00%b%x00%(trailers)"
 
 
-def summaries(found: StoredChange) -> str:
-    """Return the final messages of all rounds, because a repair describes only itself."""
-    answers = (str(output.get("answer") or "") for output in _outputs(found))
-    return "\n\n".join(dict.fromkeys(filter(None, answers)))
+def summary(store: Tessera, found: StoredChange) -> str:
+    """Return what a change's agents say about it as a whole. Replies and replaced summaries are left out."""
+    from tessera.landing.lifecycle import commit_message  # imported lazily: it loads the worker
+
+    submitted = [each for each in found.rounds if isinstance(each.output, dict)]
+    parts = commit_message.contributions(store, found, submitted[-1]) if submitted else []
+    return "\n\n".join(filter(None, commit_message.standing_summaries(parts)))
+
+
+def of_lost_work(found: StoredChange) -> Iterator[str]:
+    """Yield what a change that has ended with nothing to land has dropped in a conflict."""
+    dropped = evidence_in(found.rounds[-1].landing).compared.dropped if found.rounds else ()
+    if texts := "\n".join(each.text for each in dropped):
+        yield f"Its work has not landed. Tell the user:\n{quote(texts)}"
+
+
+def of_later_losses(store: Tessera, found: StoredChange) -> Iterator[str]:
+    """Yield which of a landed change's work later changes have dropped in a conflict."""
+    notes = all_items(store.notes, task_id=found.task.task_id, limit=PAGE_MAX)
+    if texts := "\n".join(note.text for note in notes if (note.subject or "").startswith(DROPPED_BY)):
+        yield f"Some of this work is gone. Tell the user:\n{quote(shortened(texts, WARNINGS_CHARS_MAX))}"
 
 
 def _outputs(found: StoredChange) -> list[dict[str, Any]]:

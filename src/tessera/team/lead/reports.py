@@ -11,7 +11,7 @@ from typing import Final
 from tessera.api.untrusted import quote
 from tessera.changes.change import REASONS, Ending, Phase
 from tessera.changes.git_history.branches import Branches
-from tessera.changes.lookups import checkpoint_of, find_change, predecessors
+from tessera.changes.lookups import checkpoint_of, find_change, latest_output, predecessors
 from tessera.changes.models import StoredChange
 from tessera.changes.problems import takes_answer
 from tessera.changes.reviews.verdicts import review_in
@@ -39,6 +39,10 @@ _ANSWER: Final = (
 )
 _DECIDE: Final = (
     'Decide: cancel this task, or start it anyway with answer "run" to question_id {question_id}.{repair}'
+)
+_PROOF: Final = (
+    "Call answer with question_id {question_id} and one of those answers. If the change is at fault instead,"
+    " call tell."
 )
 _REPAIR: Final = " If you continue the earlier task with tell, this one follows once that has succeeded."
 _WATCH: Final = "\nThe user can watch it with: tessera logs --follow {}"
@@ -95,7 +99,7 @@ class Reports:
     def unlanded_result(self, task_id: str) -> str:
         """Return the result of a task's agent, whose work has not landed."""
         found = self._store.code_change(task_id)
-        return f"done by {_author(found)}:\n{_page(task_id, change_reports.summaries(found), 0)}"
+        return f"done by {_author(found)}:\n{_page(task_id, change_reports.summary(self._store, found), 0)}"
 
     def _progress(self, task: SentTask, found: StoredChange | None, is_stalled: bool) -> str:
         if is_started(task) and task.wait_reason == "dependencies":
@@ -159,6 +163,9 @@ class Reports:
             if asked.purpose == "dependency":
                 advice = _DECIDE.format(question_id=question_id, repair=_REPAIR if is_started(task) else "")
                 return f"has not started:\n{question}\n{advice}"
+            if asked.purpose == "proof":
+                advice = _PROOF.format(question_id=question_id)
+                return f"needs your decision about its proof:\n{question}\n{advice}"
             return f"its agent asks:\n{question}\n{_ANSWER.format(question_id=question_id)}"
         if not is_started(task):
             return f"waits for the user's answer:\n{question}\n{ask_user(question_id)}"
@@ -233,15 +240,18 @@ class Reports:
     def _delivery(self, found: StoredChange, first: int, *, has_earlier_commit: bool) -> list[str]:
         """Describe a change that has landed, or had nothing to land."""
         task_id = found.task.task_id
-        summaries = _page(task_id, change_reports.summaries(found), first)
         warnings = change_reports.warnings(found)
         landed = found.change.landed
         if landed is None:
             subject = "is still landed. Its follow-up ended" if has_earlier_commit else "ended"
-            return [f"{subject} without a change. {_author(found)} wrote:", summaries, *warnings]
+            answer = _page(task_id, str(latest_output(found).get("answer") or ""), first)
+            lost = change_reports.of_lost_work(found)
+            return [f"{subject} without a change. {_author(found)} wrote:", answer, *lost, *warnings]
         verdict = self._branches.verdict(found)
-        lines = [f"done by {_author(found)}:", summaries]
+        summary = _page(task_id, change_reports.summary(self._store, found), first)
+        lines = [f"done by {_author(found)}:", summary]
         lines += change_reports.of_landing(found, landed, verdict)
+        lines += change_reports.of_later_losses(self._store, found)
         lines += warnings
         lines += change_reports.pull_request_draft(self._branches.git, verdict.moved_to or landed.into)
         if not self._branches.is_checked_out(found.change.assignment.merge):

@@ -22,7 +22,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import DEFAULT_LANDER
 from tessera.landing.lifecycle import held_change, other_clones, team_tasks
 from tessera.landing.lifecycle.outcomes import Outcome
-from tessera.landing.merging import approvals, branch_check, destinations
+from tessera.landing.merging import approvals, branch_check, destinations, repeated_failures
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.merge_queue import MergeQueue
 from tessera.landing.merging.pipeline import FetchWork, Hold, MergeTarget, Pipeline, Stage
@@ -187,7 +187,10 @@ def _lane(
         return target.fails_early(candidate, *conditions)
 
     review = review_stage(spec, store, workspaces, destination, say, runtime, fails_early)
-    stages: list[Stage] = [FetchWork(repository, destination)]
+    stages: list[Stage] = [
+        FetchWork(repository, destination),
+        partial(repeated_failures.stop_before_check, checker, destination),
+    ]
     repairs = Repairs(store, runtime, say, has_agents=spec.is_supervised)
     # A pull request can stay open for days, so no other waits for it.
     hold: Hold = (lambda *_: None) if repository.uses_pull_requests else repairs.hold

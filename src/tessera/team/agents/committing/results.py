@@ -9,7 +9,6 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -20,12 +19,12 @@ from tessera.changes.assignments import Delivery
 from tessera.changes.change import Work
 from tessera.changes.events import Submitted
 from tessera.changes.problems import Kind
-from tessera.changes.stored import MERGES_BASE, REMOVES_FILES, WARNINGS
+from tessera.changes.stored import INTENDED_FAILURE, MERGES_BASE, REMOVES_FILES, WARNINGS
 from tessera.changes.usage import used_by
 from tessera.core.limits import CHECKPOINT_BYTES_MAX
 from tessera.core.text.safe_text import visible
 from tessera.landing.gates.inspection import Inspection
-from tessera.landing.lifecycle import commit_message, delivery, held_change, other_clones
+from tessera.landing.lifecycle import commit_message, delivery, held_change, other_clones, round_start
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Committed, Query, Reported, Working
 from tessera.landing.lifecycle.commit_message import (
     INTERIM_SUBJECTS,
@@ -37,12 +36,12 @@ from tessera.landing.lifecycle.commit_message import (
 from tessera.landing.lifecycle.held_change import change_of, held
 from tessera.landing.lifecycle.origin import origin_in
 from tessera.landing.lifecycle.team_tasks import leased_title
-from tessera.landing.lifecycle.work import fitted, output_for, shortened_answer
+from tessera.landing.lifecycle.work import fitted, output_for, shortened_answer, work_in
 from tessera.landing.merging import merged_bases
 from tessera.plans.identity import source_in
 from tessera.repository import blockers, transcript
 from tessera.repository.blockers import Blocked
-from tessera.repository.git import branches, large_files, markerless_conflicts, submodules
+from tessera.repository.git import branches, large_files, markerless_conflicts, replays, submodules
 from tessera.repository.git.checkout import HEADS, TASK_BRANCHES
 from tessera.repository.git.checkout_files import changes_between
 from tessera.repository.git.clone import content_of
@@ -65,7 +64,7 @@ FILES_SHOWN_MAX: Final = 20
 SUBJECTS_TRIED_MAX: Final = 10
 # Tessera and CI act on these, so an agent's commit must not supply them.
 _OWN_TRAILERS: Final = re.compile(
-    "Task|Agent|Model|Continued-By|Repaired-By|Source-Commit|Merged-Tree|Behavior-Change|skip-checks",
+    "Task|Agent|Model|Continued-By|Repaired-By|Source-Commit|Merged-Tree|Behavior-Change|Dropped|skip-checks",
     re.IGNORECASE,
 )
 
@@ -98,17 +97,12 @@ def finish(
     task_branch = saved.worktree
     saved.phase = result = replace(result, answer=fitted(answer, bytes_per_text))  # half is for the message
     saved.save(context)  # whatever happens next, the agent is not paid again for this attempt
-    if change.returned and not change.assignment.is_read_only and result.outcome == "no_change":
-        with suppress(GitError, OSError):  # the commit below reports such an error
-            is_reply = branches.is_untouched(worktree, task_branch.branch) and not worktree.has_changes()
-            saved.phase = result = replace(result, is_reply=is_reply)
-            saved.save(context)
-    message = commit_message.message_for(context, saved, title, answer)
     warn = partial(_warn, context, saved, title, say)
     ignored = None
     removes_files = False
     try:
         if change.assignment.is_read_only:
+            message = commit_message.message_for(context, saved, title, answer)
             worktree.repair_link()
             worktree.git.run("reset", "--quiet", "--hard", task_branch.base)
             worktree.git.run("clean", "--quiet", "-ffd")
@@ -122,6 +116,10 @@ def finish(
                 saved.save(context)
                 say(f"sent back to its agent: {title}: git ignores files that look like source")
                 return
+            if _is_reply(repository, worktree, context, task_branch.base):
+                saved.phase = result = replace(result, is_reply=True)
+                saved.save(context)
+            message = commit_message.message_for(context, saved, title, answer)
             message = _commit_work(repository, worktree, saved, context, message, left_out, run, warn)
         commit = worktree.head()
         is_settled = saved.includes or commit == task_branch.base
@@ -156,6 +154,16 @@ def finish(
     saved.phase = replace(committed, answer=shortened_answer(answer), message=message)  # for the output
 
 
+def _is_reply(repository: Repository, worktree: Worktree, context: Context, base: str) -> bool:
+    """Return True if a further round has staged exactly the files with which it started."""
+    found = held(context)
+    merge = round_start.merge_for(context, repository, found.task, base)
+    if merge is None:
+        return False
+    start = replays.replay(repository.clone.git, merge)
+    return round_start.adds_nothing(found.change, start, worktree.git.text("write-tree"))
+
+
 def submission(
     repository: Repository, context: Context, saved: Checkpoint, author: str | None, *, can_land: bool
 ) -> HandOn:
@@ -180,6 +188,7 @@ def submission(
         target = repository.toward(change.assignment.merge)
         details = {
             "justification": saved.justification,
+            INTENDED_FAILURE: saved.intended_failure,
             REMOVES_FILES: finished.removes_files,
             MERGES_BASE: lands and bool(merged_bases.in_work(target, work, saved.worktree.base)),
         }
@@ -204,11 +213,15 @@ def _work(repository: Repository, saved: Checkpoint, finished: Committed) -> Wor
 def _needs_merge_worker(
     repository: Repository, context: Context, saved: Checkpoint, finished: Committed
 ) -> bool:
-    """Return True if a result without a commit must be ticked in its plan, or accepted by a person."""
+    """Return True if a result without a commit must be proved, ticked, compared or accepted."""
+    if change_of(context).assignment.proof:
+        return True
     brief = context.lease.brief
     if repository.landing.tick and source_in(brief):
         return True
     found = held(context)
+    if any(work_in(each.output) for each in found.rounds):  # it may have lost that work in a conflict
+        return True
     if not (finished.outcome == "done" or found.change.returned or origin_in(brief)):
         return False
     return not delivery.is_exempt(context.store, found.task, found.change, exit_decides=saved.exit_decides)
