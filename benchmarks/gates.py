@@ -54,7 +54,7 @@ class History:
         found |= gates.disabled_tests(parent, commit, {test.file for test in after.tests})
         return found | judgement.lost | {edit.finding(rule) for edit, rule in judgement.held.items()}
 
-    def _result(self, tree: str, excused: Collection[str] = (), *, again: bool = False) -> CheckResult:
+    def _result(self, tree: str, excused: Collection[str] = (), **_: bool) -> CheckResult:
         self._counts["extra runs"] += tree not in self._results
         return self._results.get(tree) or self._run(tree, excused)
 

@@ -125,7 +125,7 @@ _PREDICATES: Final = {
         "cannot load without it, and pass with it",
     ),
     Without.PASSES: ("also passes without it", "also pass without it"),
-    Without.NOT_RUN: ("did not run without it", "did not run without it"),
+    Without.NOT_RUN: ("gave no result without it", "gave no result without it"),
 }
 
 

@@ -19,6 +19,10 @@ _IMPORT: Final = r"(?:import|from|use|const .*require)\b"
 _IN_IMPORT: Final = r"(?:from \S+ import \(|import (?:type )?[{(])[^)}]*\Z"
 # Code in a test file that also acts on other tests
 _GLOBAL: Final = r"(?m)^func (?:TestMain|init)\(|^def pytest_|^collect_ignore|autouse=True|^\w+[.\[]\S* = "
+_DECLARATION: Final = (
+    r"(?m)\b(?:def|class|function|func|fn|struct|enum|type) (?:\([^()]*\) )?(\w+)"
+    r"|^(?:export |pub )?(?:const |let |var )?(\w+)(?:: [^=\n]+)? = "
+)
 _RUST_TESTS: Final = r"(?m)^\n*#\[cfg\(test\)\]\s*mod \w+ \{"
 _IGNORES_FAILURE: Final = r"(?m)(?:\|\||;) *(?:true\b|:|exit 0)|\|\| *echo|^\t@?-(?=[\w$.]{2})"
 
@@ -129,6 +133,11 @@ def applied(text: str, replacements: Mapping[Edit, str]) -> str:
 def words(code: str) -> set[str]:
     """Return the identifiers in `code`, including those in strings."""
     return set(re.findall(r"\b[^\W\d]\w*", code))
+
+
+def declared_names(code: str) -> set[str]:
+    """Return the functions, types and top-level variables that `code` seems to declare."""
+    return {"".join(groups) for groups in re.findall(_DECLARATION, code)}
 
 
 def _aligned(old: list[_Piece], new: list[_Piece]) -> Iterator[tuple[list[_Piece], list[_Piece]]]:

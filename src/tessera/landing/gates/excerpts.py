@@ -13,7 +13,7 @@ from tessera.changes.stored import Excerpt
 from tessera.core.redaction import Redactor
 from tessera.core.text.safe_text import visible
 from tessera.landing.gates import removed_tests
-from tessera.landing.gates.edits import Edit, words
+from tessera.landing.gates.edits import Edit, declared_names, words
 from tessera.landing.gates.findings import Change, Rule, Verdict
 from tessera.landing.gates.inspection import Inspection
 from tessera.landing.gates.patterns import DATA_FILES, SKIP, SNAPSHOTS, SYNTAXES, TEST_FILES
@@ -29,7 +29,6 @@ NEEDED: Final = "The old tests fail without this"
 _LOSSES: Final = {Rule.REMOVED: REMOVES, Rule.SKIPPED: SKIPS}
 _IMPORT: Final = r"\s*(import\b|from\b|use\b|const .*require\(|\w+,$|$)"
 _CASE: Final = r"\+\s*((self\.)?(assert|expect)|(pytest\.param)?[(\[{].*,$)"  # an added assertion or row
-_DECLARATION: Final = r"(?m)\b(?:def|class|function|func|fn) (\w+)|^(?:const |let |var )?(\w+) = "
 
 
 class _Place(NamedTuple):
@@ -119,7 +118,7 @@ def _affects_old_tests(edit: Edit, old_file: str) -> bool:
         return False
     if old.strip():
         return True
-    if declared := {"".join(groups) for groups in re.findall(_DECLARATION, new)}:
+    if declared := declared_names(new):
         return not declared.isdisjoint(words(old_file))
     return not re.match(r"\s*(describe|context)\b", new)
 

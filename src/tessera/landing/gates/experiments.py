@@ -13,33 +13,51 @@ Why: docs/decisions/coding-agents.md#tests-are-judged-by-running-them
 from __future__ import annotations
 
 import re
-from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cache, cached_property, partial
+from functools import cached_property, partial
+from pathlib import PurePosixPath
 from typing import Final, NamedTuple, Protocol
 
-from tessera.landing.gates.edits import Edit, words
+from tessera.landing.gates import removed_tests, required_inputs
+from tessera.landing.gates.declarations import (
+    GENERATED,
+    Declaration,
+    Declarations,
+    active_in,
+    failed_in,
+    is_single,
+    names_in,
+    new_in,
+)
+from tessera.landing.gates.edits import Edit, declared_names, words
 from tessera.landing.gates.findings import Finding, Rule
 from tessera.landing.gates.inspection import Inspection
 from tessera.landing.gates.patterns import DATA_FILES
 from tessera.repository.checks.results import CheckResult
 from tessera.repository.config import Part
-from tessera.repository.languages.registry import LANGUAGES
 from tessera.repository.runners.outcomes import Status, Test
 
 RUNS_MAX: Final = 2  # apart from those of the target and the merged state
-GENERATED: Final = "generated tests"  # stands for the titles that their file does not contain
-_PARAMETERS: Final = r"(?s)\[.*| ?\(.*| \[.*|/.*"  # follow the name of a function
-_WITH_FUNCTIONS: Final = "|".join(each.sources for each in LANGUAGES if each.tests_are_functions)
-_HOOK: Final = r'" hook\b|^(setUp|tearDown)(Class|Module)\b'  # these have a result only if they fail
 
 
 class Run(Protocol):
     """Returns the check's result for a tree."""
 
-    def __call__(self, tree: str, excused: Collection[str] = (), *, again: bool = False) -> CheckResult:
-        """Continue past failures of the tests in `excused`. With `again`, ignore an earlier result."""
+    def __call__(
+        self, tree: str, excused: Collection[str] = (), *, again: bool = False, may_hang: bool = False
+    ) -> CheckResult:
+        """Continue past failures of the tests in `excused`. With `again`, ignore an earlier result.
+
+        With `may_hang`, a run that is very slow, or that is killed, gives an empty result.
+        """
+
+
+class OldCodeRun(NamedTuple):
+    """A run of a change's tests on the old code."""
+
+    result: CheckResult
+    has_added_tests: bool = True  # otherwise only the edits of existing tests took part
 
 
 @dataclass
@@ -50,6 +68,7 @@ class Judgement:
     lost: set[Finding] = field(default_factory=set)  # about tests that no longer run
     demanding: set[Finding] = field(default_factory=set)  # the old code fails these tests
     fails_old_tests: bool = False  # the new code does
+    old_code: OldCodeRun | None = None  # the run with the most of the change's tests, if one was needed
 
 
 class Experiments:
@@ -68,6 +87,7 @@ class Experiments:
         self._repairs = gates.repairs(tip, merged)
         self._declarations = Declarations(partial(gates.text, tip), partial(gates.text, merged))
         self._judgement = Judgement()
+        self._required: list[Edit] = []  # see `required_inputs`
 
     def is_harmless(self) -> bool:
         """Return True if the new code passes the old tests, and all of them still run. Needs one run."""
@@ -75,6 +95,8 @@ class Experiments:
 
     def judge(self) -> Judgement:
         """Return what the change does to the tests. Call this only once."""
+        self._required = self._required_inputs()
+        self._runs_left = RUNS_MAX  # the evidence needs that run anyway
         self._judgement.lost = self._lost()
         broken = self._broken(self._old_tests)
         parts = self._failed_parts(self._old_tests)
@@ -84,7 +106,7 @@ class Experiments:
             broken = [test for test in broken if test.name in again]
             self._judge_tests(broken, self._target)
         elif broken or parts:
-            new_tests = self._run_new_tests(broken)
+            new_tests = self._run_new_tests(broken, parts)
             self._judge_tests(broken, new_tests)
             self._judge_parts(parts, new_tests)
         self._judgement.fails_old_tests = bool(broken or parts)
@@ -96,21 +118,42 @@ class Experiments:
         """Return findings about the tests that run on the target, but no longer run with the change."""
         if not self._result.tests:
             return set()
-        return set(self._declarations.lost(self._target, self._old_tests, self._result))
+        lost = set(self._declarations.lost(self._target, self._old_tests, self._result))
+        if not lost:
+            return lost
+        tables = removed_tests.tables_by_row(self._gates.changes(self._tip, self._merged))
+        passed = self._declarations.count(test for test in self._result.tests if test.status is Status.PASSED)
+        return lost - {Finding(Rule.REMOVED, *row) for row, table in tables.items() if table in passed}
+
+    def _required_inputs(self) -> list[Edit]:
+        """Return the edits that only adapt an old test's input to a stricter rule, which a new test shows."""
+        edits = required_inputs.among(self._relevant, self._edits, self._product_lines("+"))
+        if not edits:
+            return []
+        without = self._run_all_new_tests()
+        names = {test.name for test in self._target.tests}
+        added = {test.name for test in active_in(self._result)} - names
+        passed = set(without.named(Status.PASSED))
+        if added <= passed and not (without.failure and not self._result.tests):
+            return []
+        # An old test that now fails on the old code expects something new, and is judged as such.
+        failing = {self._declarations.of(test).title for test in failed_in(without) if test.name in names}
+        has_shared_effect = bool(failing - {edit.test for edit in self._relevant})
+        edits = [edit for edit in edits if (edit.test not in failing if edit.test else not has_shared_effect)]
+        has_loaded = bool(added) and added <= {test.name for test in without.tests}
+        return [edit for edit in edits if has_loaded or edit not in self._repairs]
 
     def _broken(self, old_tests: CheckResult) -> list[Test]:
         """Return the old tests that fail on the new code, and that the change therefore needs to edit."""
-        failed = _new_in(_failed(self._result), _failed(old_tests))
+        failed = new_in(failed_in(self._result), failed_in(old_tests))
         if not failed:
             return []
         failing_on_target = self._target.named(Status.FAILED)
         # If a file does not load on the target either, the change repairs it.
-        failed_files = [
-            test for test in failed if not _is_single(test) and test.name not in failing_on_target
-        ]
+        failed_files = [test for test in failed if not is_single(test) and test.name not in failing_on_target]
         files = {test.file for test in failed_files}
-        unloaded = (t for t in _new_in(old_tests.tests, _active(self._target)) if t.file in files)
-        broken = [*filter(_is_single, failed), *unloaded] or failed_files
+        unloaded = (t for t in new_in(old_tests.tests, active_in(self._target)) if t.file in files)
+        broken = [*filter(is_single, failed), *unloaded] or failed_files
         return [test for test in broken if test.name not in self._result.flaky]
 
     def _failed_parts(self, old_tests: CheckResult) -> list[Part]:
@@ -146,8 +189,8 @@ class Experiments:
             return
         failing_on_target = set(self._target.named(Status.FAILED))
         names = {test.name for test in self._result.tests}
-        statuses = {test.name: test.status for test in (*new_tests.tests, *_failed(new_tests))}
-        added_tests = _new_in(self._target.tests, self._result.tests)
+        statuses = {test.name: test.status for test in (*new_tests.tests, *failed_in(new_tests))}
+        added_tests = new_in(self._target.tests, self._result.tests)
         groups: dict[Declaration, list[Test]] = {}
         for test in broken:
             groups.setdefault(self._declarations.of(test), []).append(test)
@@ -204,13 +247,13 @@ class Experiments:
         settings = [edit for edit in self._relevant if edit.is_setting]
         if repairs := [edit for edit in settings if edit in self._repairs]:
             others = {edit: edit.new for edit in self._edits if edit not in repairs}
-            if not self._runs_left:
+            if self._runs_left <= 0:
                 return repairs
             return repairs if self._fails(self._run(self._tree(self._merged, others))) else []
-        if not (settings and self._runs_left and self._succeeds_without_tests(self._merged)):
+        if not (settings and self._runs_left > 0 and self._succeeds_without_tests(self._merged)):
             return []
         never_ran_tests = (
-            not self._result.tests and self._runs_left and self._succeeds_without_tests(self._tip)
+            not self._result.tests and self._runs_left > 0 and self._succeeds_without_tests(self._tip)
         )
         return [] if never_ran_tests else settings
 
@@ -246,21 +289,57 @@ class Experiments:
         listed = "\n".join(self._product_lines("+"))
         kept = [edit for edit in self._edits if edit.is_new_file and not edit.is_setting]
         kept = [edit for edit in kept if re.search(_mention(edit.path), listed)]
-        tree = self._tree(self._merged, {edit: edit.new for edit in (*kept, *self._new_cases)})
-        return self._run(tree, self._all_names(), again=again)
+        chosen = {edit: edit.new for edit in (*kept, *self._new_cases)}
+        chosen |= {edit: edit.core for edit in self._required}
+        return self._run(self._tree(self._merged, chosen), self._all_names(), again=again)
 
-    def _run_new_tests(self, broken: Sequence[Test]) -> CheckResult:
-        """Run the edited tests on the old code. Added ones are left out, because they may not load there."""
+    def _run_new_tests(self, broken: Sequence[Test], parts: Sequence[Part]) -> CheckResult:
+        """Run the edited tests on the old code. Added ones take part unless they would hide the results."""
+        if not parts and (self._judgement.old_code or not self._adds_tests_of_new_names()):
+            result = self._run_all_new_tests()
+            if not self._lacks_results(result, broken):
+                return result
+        return self._run_edited_tests(broken)
+
+    def _lacks_results(self, run: CheckResult, broken: Sequence[Test]) -> bool:
+        """Return True if `run` has no result for a `broken` test, or for one that may replace it."""
+        names = {test.name for test in broken}
+        needed = [test for test in active_in(self._result) if test.name in names]
+        if len(needed) < len(broken):
+            needed += new_in(self._target.tests, active_in(self._result))
+        return bool(new_in(run.tests, needed))
+
+    def _adds_tests_of_new_names(self) -> bool:
+        """Return True if added tests name code that the change declares, so that their files may not load."""
+        names = declared_names("\n".join(line[1:] for line in self._product_lines("+")))
+        names -= declared_names("\n".join(line[1:] for line in self._product_lines("-")))
+        new_files = (each.path for each in self._gates.changes(self._tip, self._merged) if not each.before)
+        names.update(PurePosixPath(path).stem for path in new_files)
+        return any(
+            names & (words(edit.new) - words(edit.core)) for edit in self._edits if not edit.is_new_file
+        )
+
+    def _run_all_new_tests(self) -> CheckResult:
+        if self._judgement.old_code is None:
+            tree = self._gates.tests_on_old_code(self._tip, self._merged)
+            self._judgement.old_code = OldCodeRun(self._run(tree, self._all_names(), may_hang=True))
+        return self._judgement.old_code.result
+
+    def _run_edited_tests(self, broken: Sequence[Test]) -> CheckResult:
         chosen = {edit: edit.core for edit in self._relevant if edit not in self._new_cases}
         needs_coverage = self._result.tests and not broken and not any(edit.is_setting for edit in chosen)
         if needs_coverage or not self._relevant:
             chosen = {edit: edit.new for edit in self._edits}
         for declaration in {self._declarations.of(test) for test in broken}:
             if any(edit.is_removal for edit in self._edits_of(declaration)):  # it may have moved
-                gained = _new_in(self._target.tests, self._result.tests)
+                gained = new_in(self._target.tests, self._result.tests)
                 files = {test.file for test in self._successors(declaration, gained)}
                 chosen |= {edit: edit.new for edit in self._edits if edit.path in files}
-        return self._run(self._tree(self._tip, chosen), self._all_names())
+        tree = self._tree(self._tip, chosen)
+        result = self._run(tree, self._all_names())
+        has_added_tests = tree == self._gates.tests_on_old_code(self._tip, self._merged)
+        self._judgement.old_code = self._judgement.old_code or OldCodeRun(result, has_added_tests)
+        return result
 
     @cached_property
     def _new_cases(self) -> list[Edit]:
@@ -284,8 +363,7 @@ class Experiments:
 
     def _all_names(self) -> set[str]:
         """Return the names of all tests and their files, so that no failure keeps others from running."""
-        tests = self._result.tests and [*self._target.tests, *self._result.tests]
-        return {name for test in tests for name in (test.name, test.file)}
+        return names_in(self._target, self._result) if self._result.tests else set()
 
     def _tree(self, code: str, chosen: Mapping[Edit, str]) -> str:
         """Return a tree with the product code of `code`, the target's tests, and the `chosen` edits."""
@@ -294,17 +372,15 @@ class Experiments:
         texts = self._gates.texts_with(self._tip, self._merged, {**product, **chosen})
         return self._gates.tree_with(code, texts, (self._tip, self._merged))
 
-    def _run(self, tree: str, excused: Collection[str] = (), *, again: bool = False) -> CheckResult:
+    def _run(
+        self, tree: str, excused: Collection[str] = (), *, again: bool = False, may_hang: bool = False
+    ) -> CheckResult:
         if tree == self._gates.tree_id(self._merged):
             return self._result
         if tree == self._gates.tree_id(self._tip):
             return self._run_tree(tree)
         self._runs_left -= 1
-        return self._run_tree(tree, excused, again=again)
-
-
-def _failed(result: CheckResult) -> list[Test]:
-    return [test for test in result.tests if test.status is Status.FAILED]
+        return self._run_tree(tree, excused, again=again, may_hang=may_hang)
 
 
 def _failing_parts(result: CheckResult, merged: CheckResult) -> list[Part]:
@@ -317,115 +393,3 @@ def _mention(path: str) -> str:
     """Return a pattern for a line with which a manifest or a Rust module refers to a file."""
     name = path.rpartition("/")[2]
     return rf"\b{re.escape(name)}\b|\bmod {re.escape(name.partition('.')[0])};"
-
-
-class Declaration(NamedTuple):
-    """The source of one or more tests. A file that fails to load has an empty title."""
-
-    file: str
-    title: str
-
-
-class Declarations:
-    """Groups the results of tests, given functions that read a file before and after a change.
-
-    A test that code generates, as from a table, can have another name in each run. So tests are counted by
-    the declaration that they come from.
-    """
-
-    def __init__(self, before: Callable[[str], str], after: Callable[[str], str]) -> None:
-        self._before = cache(lambda path: _titles_in(before(path)))
-        self._after = cache(lambda path: _titles_in(after(path)))
-
-    def of(self, test: Test) -> Declaration:
-        """Return the declaration of `test`."""
-        title = "" if test.name == test.file else test.name.rpartition("::")[2]
-        declared = self._before(test.file), self._after(test.file)
-        if not title or any(title in each for each in declared):
-            return Declaration(test.file, title)
-        if re.search(_WITH_FUNCTIONS, test.file) or not any(declared):  # a report may not name the source
-            title = re.sub(_PARAMETERS, "", test.name.partition("[")[0].rpartition("::")[2])
-            return Declaration(test.file, title)
-        return Declaration(test.file, GENERATED)
-
-    def count(self, tests: Iterable[Test]) -> Counter[Declaration]:
-        """Return the number of tests for each declaration."""
-        return Counter(map(self.of, tests))
-
-    def lost(self, target: CheckResult, old_tests: CheckResult, merged: CheckResult) -> Iterator[Finding]:
-        """Yield a finding for each test that runs on the `target`, but not on the `merged` state.
-
-        `old_tests` is the result of the target's tests on the new code. It is `merged` if no test changes.
-        """
-        before, unedited, after = (self.count(_active(result)) for result in (target, old_tests, merged))
-        skipped = self._newly_skipped(target, merged)
-        yield from (Finding(Rule.SKIPPED, *declaration) for declaration in skipped)
-        # The new code may generate fewer cases from the same declaration.
-        expected = Counter(
-            {declaration: min(count, unedited[declaration] or count) for declaration, count in before.items()}
-        )
-        gained = after - before
-        moved = Counter[str]()
-        for declaration, count in gained.items():
-            moved[declaration.title] += count
-        missing = Counter[Declaration]()
-        for declaration, count in (expected - after).items():
-            missing[declaration] = max(0, count - moved[declaration.title])
-            moved[declaration.title] -= count - missing[declaration]
-        # Added tests that match no missing title may be missing ones under a new name.
-        renamed = 0 if old_tests is merged else moved.total()
-        for declaration in sorted((+missing).keys() - skipped):
-            is_hidden = not after[declaration] and declaration.title in self._after(declaration.file)
-            if not is_hidden and missing[declaration] <= renamed:
-                renamed -= missing[declaration]
-            elif not self._has_started(declaration, target, gained):
-                yield Finding(Rule.REMOVED, *declaration)
-        for test in _new_in(merged.tests, target.tests):
-            declaration = self.of(test)
-            if test.status is Status.FAILED and after[declaration] < before[declaration] and "[" in test.name:
-                yield Finding(Rule.REMOVED, *declaration)
-
-    def _newly_skipped(self, target: CheckResult, merged: CheckResult) -> set[Declaration]:
-        old, new = ([t for t in each.tests if t.status is Status.SKIPPED] for each in (target, merged))
-        stopped = _new_in(_active(merged), _active(target))
-        names = {test.name for test in stopped}
-        fewer = self.count(_active(target)) - self.count(_active(merged))
-        same_name = {self.of(test) for test in _new_in(old, new) if test.name in names}
-        return same_name | (fewer.keys() & (self.count(new) - self.count(old)).keys())
-
-    def _has_started(
-        self, declaration: Declaration, target: CheckResult, gained: Counter[Declaration]
-    ) -> bool:
-        """Return True if a failure has given way to the results of the tests that it kept from running."""
-        has_passed = any(
-            test.status is Status.PASSED and self.of(test) == declaration for test in target.tests
-        )
-        return not has_passed and any(other.file == declaration.file for other in gained)
-
-
-def _active(result: CheckResult) -> list[Test]:
-    """Return the tests that have run, without the failures of files and hooks."""
-    return [test for test in result.tests if test.status is not Status.SKIPPED and _is_single(test)]
-
-
-def _is_single(test: Test) -> bool:
-    """Return True unless a result is about a whole file, or a hook."""
-    return test.name != test.file and not re.search(_HOOK, test.name.rpartition("::")[2])
-
-
-def _new_in(old: Iterable[Test], new: Iterable[Test]) -> list[Test]:
-    """Return the tests of `new` for which `old` has none with the same name. Duplicates count."""
-    remaining = Counter(test.name for test in old)
-    unmatched = []
-    for test in new:
-        remaining[test.name] -= 1
-        if remaining[test.name] < 0:
-            unmatched.append(test)
-    return unmatched
-
-
-def _titles_in(text: str) -> set[str]:
-    """Return the strings and the names of functions in a file."""
-    strings = re.findall(r"""(?=(['"`])((?:\\.|(?!\1)[^\\\n])*+)\1)""", text)
-    titles = {re.sub(r"\\(.)", r"\1", string) for _, string in strings if string}
-    return titles | set(re.findall(r"\b(?:def|function|func|fn|fun|void) (\w+)", text))

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from tessera.landing.gates.findings import Change, Finding, Rule
 from tessera.landing.gates.patterns import EXCLUSIVE, PROGRAM, SYNTAXES
+from tessera.repository.languages.syntax import STRING
 
 SHARED_WORDS_MIN: Final = 0.6  # the share of its words that a renamed test keeps
 # Runners select files by one of these, so a test must not lose any when it moves.
@@ -23,6 +24,8 @@ _DISCOVERY: Final = (
     r"^(?!(.*/)?(\.\w+|_[a-z]+|testdata|fixtures|disabled|skip\w*)/)",
 )
 _TABLE: Final = r"(?i)parametri[sz]e|parameterized|each\b|\bfor\b|case\b"  # marks a test with several cases
+_VALUE_OR_CALL: Final = rf"{STRING}|-?\b\d[\w.]*|\b(?:[Tt]rue|[Ff]alse|None|nil|null)\b|\w+(?=!?\()"
+_MESSAGE: Final = r"\bt\.(?:Error|Fatal|Log)f?\(.*"
 
 
 class _Test(NamedTuple):
@@ -80,6 +83,40 @@ def removed_or_skipped(
         yield from (
             Finding(Rule.SKIPPED, t.path, t.name) for tests in new_by_name.values() for t in tests if t.skips
         )
+
+
+def tables_by_row(changes: Sequence[Change]) -> dict[tuple[str, str], tuple[str, str]]:
+    """Map each removed test whose values and calls are all in a new table to that table, by file and name.
+
+    A runner reports a loop over a table as one test, so its results cannot show that no row is missing.
+    """
+    tables_by_test = {}
+    for change in changes:
+        old = list(_tests(change.path, change.before))
+        new = list(_tests(change.path, change.after))
+        added = _added_code(change)
+        edited = (test for test in new if test not in old and not test.skips)
+        for table in (test for test in edited if re.search(_TABLE, test.code)):
+            contents = _values_and_calls(f"{table.code}\n{added}")
+            for test in old:
+                needed = _values_and_calls(test.code) - {test.name}
+                if needed and needed <= contents and test.name not in {each.name for each in new}:
+                    tables_by_test[test.path, test.name] = table.path, table.name
+    return tables_by_test
+
+
+def _added_code(change: Change) -> str:
+    """Return the lines that a change adds to a test file, without comments."""
+    after = change.after
+    for syntax in (syntax for syntax in SYNTAXES if re.search(syntax.files, change.path)):
+        after = syntax.code(after)
+    old_lines = set(change.before.splitlines())
+    return "\n".join(line for line in after.splitlines() if line not in old_lines)
+
+
+def _values_and_calls(code: str) -> set[str]:
+    """Return the literals in `code`, and the functions that it calls. Messages of failures do not count."""
+    return {each.strip("'\"") for each in re.findall(_VALUE_OR_CALL, re.sub(_MESSAGE, "", code))}
 
 
 def narrowed(change: Change, test: str) -> Change:

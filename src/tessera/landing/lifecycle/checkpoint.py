@@ -28,8 +28,13 @@ def save(context: Context, key: str, value: Any) -> None:
 
     Other keys are kept. All saved values together are limited to 64 KiB.
     """
+    update(context, {key: value})
+
+
+def update(context: Context, values: dict[str, Any]) -> None:
+    """Save several values by their keys, in one write."""
     with _locks.setdefault(context, threading.Lock()):
-        context.checkpoint(_current(context) | {key: msgspec.to_builtins(value)})
+        context.checkpoint(_current(context) | msgspec.to_builtins(values))
 
 
 def _current(context: Context) -> dict[str, Any]:

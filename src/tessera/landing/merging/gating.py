@@ -11,28 +11,30 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Callable, Collection, Sequence
-from functools import partial
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from tessera.changes.change import Cause
 from tessera.changes.names import derived_id
 from tessera.changes.stored import Refused
 from tessera.core.text.safe_text import shortened, visible
 from tessera.landing.gates import excerpts, findings
-from tessera.landing.gates.experiments import Experiments, Judgement
+from tessera.landing.gates.experiments import Experiments, Judgement, OldCodeRun
 from tessera.landing.gates.findings import Finding, Rule, describe, fingerprint, places
 from tessera.landing.gates.inspection import Inspection
 from tessera.landing.lifecycle import checkpoint, team_tasks
 from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome
 from tessera.landing.lifecycle.work import work_in
-from tessera.landing.merging.branch_check import BranchCheck, flagged_if_silent
+from tessera.landing.merging import evidence
+from tessera.landing.merging.branch_check import BranchCheck
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.merged_bases import own_start
 from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX
+from tessera.landing.merging.tree_runs import TreeRuns
 from tessera.queue.models import Question
 from tessera.repository import transcript
-from tessera.repository.checks.checker import label_for
 from tessera.repository.checks.results import NAME_CHARS_MAX, CheckResult
 from tessera.repository.git.repository import Repository
 from tessera.repository.permissions.rules import ALLOW
@@ -41,6 +43,10 @@ from tessera.repository.permissions.rules import ALLOW
 PART_CHARS_MAX: Final = 450
 FINDINGS_SAVED_MAX: Final = 50  # of each kind
 BEHAVIOR_CHARS_MAX: Final = 300
+
+
+class MustSplit(Exception):
+    """The runs of a batch cannot show what each of its branches does, so they must be checked alone."""
 
 
 def hold_at_gates(
@@ -81,7 +87,8 @@ def hold_for_tests(
 ) -> Outcome | None:
     """Return None unless `tip..merged` removes, skips or loosens tests without a person's approval.
 
-    Call this once the check has passed with `result`, and the branch's verdict is saved.
+    Tests that show nothing also go back to the agent, once. Call this when the check has passed with
+    `result`, and the branch's verdict and evidence are saved.
     """
     if not repository.landing.gates:
         return None
@@ -97,22 +104,59 @@ def hold_for_tests(
     test_findings = _unapproved(
         repository, candidate, gates, test_findings, gates.disabled_tests, tip, pushed
     )
-    return (
-        _hold(repository, candidate, test_findings, gates.changed_lines(test_findings, tip, merged))
-        if test_findings
-        else None
-    )
+    if test_findings:
+        return _hold(repository, candidate, test_findings, gates.changed_lines(test_findings, tip, merged))
+    return evidence.question_tests(candidate, gates, tip, merged, candidate.evidence())
 
 
-def judge(check: BranchCheck, merged: str, result: CheckResult) -> findings.Verdict:
-    """Return the verdict on a single branch, whose merge has passed the check with `result`.
+def judge(check: BranchCheck, merged: str, result: CheckResult) -> bool:
+    """Save the verdict on a single branch, whose merge has passed the check with `result`, and its evidence.
 
-    It does not depend on the target's commit, so later attempts and rounds with the same files reuse it.
+    Return True if its commit needs a new message.
+    """
+    (candidate,) = check.group
+    gates = inspection_of(check.repository, candidate)
+    start = own_start(check.repository, candidate, check.base)
+    verdict, shared = _experiment(check, gates, start, merged, result)
+    span = evidence.Span(check, gates, start, merged, result)
+    is_outdated = span.save(candidate, span.tests(candidate, shared))
+    return _save_verdict(candidate, verdict) or is_outdated
+
+
+def judge_batch(check: BranchCheck, tips: Mapping[Candidate, str], result: CheckResult) -> list[Candidate]:
+    """Save the verdicts and the evidence of a batch. Return the branches whose commits need new messages.
+
+    `tips` has the commit after each branch. Raise `MustSplit` if the branches have to be checked alone.
+    """
+    repository = check.repository
+    *earlier, checked = tips.values()
+    gates = Inspection(repository.clone.git, transcript.current().redactor, repository.landing.tests)
+    runs = TreeRuns(check, result)
+    if repository.landing.gates and not Experiments(gates, check.base, checked, result, runs).is_harmless():
+        raise MustSplit
+    outdated = []
+    for (candidate, after), before in zip(tips.items(), [check.base, *earlier], strict=True):
+        span = evidence.Span(check, gates, before, after, result)
+        tests = span.tests_in_batch(checked)
+        if tests is None:
+            raise MustSplit
+        is_outdated = span.save(candidate, tests)
+        if _save_verdict(candidate, findings.Verdict()) or is_outdated:
+            outdated.append(candidate)
+    return outdated
+
+
+def _experiment(
+    check: BranchCheck, gates: Inspection, start: str, merged: str, result: CheckResult
+) -> tuple[findings.Verdict, OldCodeRun | None]:
+    """Return the verdict on a single branch, and the run of its tests on the old code if that needed one.
+
+    A verdict does not depend on the target's commit, so attempts and rounds with the same files reuse it.
     """
     (candidate,) = check.group
     repository = check.repository
-    gates = inspection_of(repository, candidate)
-    start = own_start(repository, candidate, check.base)
+    if not repository.landing.gates:
+        return findings.Verdict(), None
     repairs = gates.repairs(start, merged)
     edits = [
         (edit.path, edit.old, edit.new, edit in repairs)
@@ -122,22 +166,28 @@ def judge(check: BranchCheck, merged: str, result: CheckResult) -> findings.Verd
     facts = (gates.tree_id(candidate.work.commit), repository.landing.tests, repository.landing.junit, edits)
     inputs = hashlib.sha256(ascii(facts).encode()).hexdigest()
     if earlier := next((each for each in _verdicts(candidate) if each.inputs == inputs), None):
-        return earlier
-    judgement = Experiments(gates, start, merged, result, partial(_check_tree, check)).judge()
-    return _verdict(candidate, judgement, inputs) if edits or judgement.lost else findings.Verdict()
+        return earlier, None
+    judgement = Experiments(gates, start, merged, result, TreeRuns(check, result)).judge()
+    verdict = _verdict(candidate, judgement, inputs) if edits or judgement.lost else findings.Verdict()
+    return verdict, judgement.old_code
 
 
 def fails_in_advance(check: BranchCheck, merged: str) -> bool:
-    """Do the runs that a single branch will need, while it is reviewed. Return True if it fails the check.
+    """Do the runs that a single branch will need, while it is reviewed. Return True if it will go back.
 
     This decides nothing. The results are stored, so the landing need not wait for the same runs.
     """
     check.is_in_background = True
     if check.failure(merged):
         return True
-    if check.repository.landing.gates:
-        judge(check, merged, check.result)
-    return False
+    (candidate,) = check.group
+    gates = inspection_of(check.repository, candidate)
+    start = own_start(check.repository, candidate, check.base)
+    _, shared = _experiment(check, gates, start, merged, check.result)
+    tests = evidence.Span(check, gates, start, merged, check.result).tests(candidate, shared)
+    known = replace(candidate.evidence(), tests=tests)
+    is_questioned = evidence.question_tests(candidate, gates, start, merged, known) is not None
+    return check.repository.landing.gates and is_questioned
 
 
 def must_be_alone(repository: Repository, candidate: Candidate, tip: str, merged: str) -> bool:
@@ -151,14 +201,7 @@ def must_be_alone(repository: Repository, candidate: Candidate, tip: str, merged
     return any(edit.is_setting or not edit.only_adds for edit in edits)
 
 
-def is_harmless(check: BranchCheck, merged: str, result: CheckResult) -> bool:
-    """Return True if a batch passes the target's tests, and all of them still run."""
-    repository = check.repository
-    gates = Inspection(repository.clone.git, transcript.current().redactor, repository.landing.tests)
-    return Experiments(gates, check.base, merged, result, partial(_check_tree, check)).is_harmless()
-
-
-def save_verdict(candidate: Candidate, verdict: findings.Verdict) -> bool:
+def _save_verdict(candidate: Candidate, verdict: findings.Verdict) -> bool:
     """Save a branch's verdict. Return True if its commit needs a new message."""
     saved = findings.read_verdict(candidate.context)
     if verdict != saved:
@@ -281,41 +324,6 @@ def _verdict(candidate: Candidate, judgement: Judgement, inputs: str) -> finding
         shortened(behavior, BEHAVIOR_CHARS_MAX),
         judgement.fails_old_tests,
     )
-
-
-def _check_tree(
-    check: BranchCheck, tree: str, excused: Collection[str] = (), *, again: bool = False
-) -> CheckResult:
-    """Return the check's result for a mixture of old and new files, or for the target's tree."""
-    git = check.repository.clone.git
-    contexts = [each.context for each in check.group]
-    commit = check.base
-    subject = f"{check.repository.target} on its own"
-    is_target = tree == git.tree(commit)
-    if not is_target:
-        commit = git.text("commit-tree", "--no-gpg-sign", "-p", commit, "-m", "Compare tests", tree)
-        subject = f"test comparison for {check.group[0].title}"
-
-    def announce() -> None:
-        transcript.current().add("notice", "The gates are comparing the old and new tests, which may fail")
-        if check.is_in_background:
-            return
-        for context in contexts:
-            context.progress("comparing the old and new tests")
-
-    def is_usable(result: CheckResult) -> bool:
-        if is_target and result.is_spotless:  # it only lists the tests
-            return True
-        if again or not check.is_fresh(result):
-            return False
-        may_have_stopped = excused and result.failure and not result.excused.issuperset(excused)
-        return not may_have_stopped
-
-    with transcript.shared_by(contexts), flagged_if_silent(check.repository, check.group):
-        label = label_for([subject])
-        return check.checker.run(
-            commit, check.should_stop, label=label, on_start=announce, reuses=is_usable, excused=excused
-        )
 
 
 def _verdicts(candidate: Candidate) -> list[findings.Verdict]:

@@ -30,7 +30,6 @@ from tessera.changes.stored import Advance, Checked, Landed
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.landing.gates import findings
 from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed, Redundant
 from tessera.landing.merging import (
@@ -365,7 +364,7 @@ class MergeQueue:
 
     def _passes_gates(self, batch: _Batch) -> bool:
         """Hold each branch that removes, skips or loosens tests. Return True if the batch may land."""
-        if self._repository.landing.gates and batch.result and not self._judge(batch, batch.result):
+        if batch.result and not self._judge(batch, batch.result):
             return False
         result = batch.result or CheckResult()
         may_land = True
@@ -378,14 +377,18 @@ class MergeQueue:
         return may_land
 
     def _judge(self, batch: _Batch, result: CheckResult) -> bool:
-        """Save the gates' verdicts. Return False if the batch must be split, or needs other messages."""
+        """Save the verdicts and the evidence. Return False if the batch must be split, or be made again."""
         group = list(batch.tips)
         with self._checking(group, batch.base) as check:
-            if len(group) > 1 and not gating.is_harmless(check, batch.tip, result):
-                self._suspects.update(group)
-                return False
-            verdict = gating.judge(check, batch.tip, result) if len(group) == 1 else findings.Verdict()
-        outdated = [each.work.commit for each in group if gating.save_verdict(each, verdict)]
+            if len(group) == 1:
+                reworded = group if gating.judge(check, batch.tip, result) else []
+            else:
+                try:
+                    reworded = gating.judge_batch(check, batch.tips, result)
+                except gating.MustSplit:
+                    self._suspects.update(group)
+                    return False
+        outdated = [each.work.commit for each in reworded]
         self._merged = {key: commit for key, commit in self._merged.items() if key[1] not in outdated}
         return not outdated
 

@@ -214,13 +214,13 @@ class Branches:
         return isinstance(merged, str) and self.tree(merged) == self.tree(tip)
 
     def judge(self, candidate: Candidate, tip: str, commit: str) -> bool:
-        """Save the gates' verdict on `commit`, which has passed. Return True if it needs a new message."""
+        """Save the verdict and evidence for `commit`, which has passed. Return True if it needs rewording."""
         repository = self._repository
-        if not (repository.landing.gates and repository.landing.tests):
+        if not repository.landing.tests:
             return False
         check = BranchCheck(repository, self._checker, [candidate], tip, lambda: candidate.is_withdrawn)
         result = self._checker.run(commit, check.should_stop, reuses=lambda _: True)
-        return gating.save_verdict(candidate, gating.judge(check, commit, result))
+        return gating.judge(check, commit, result)
 
     def hold_for_tests(self, candidate: Candidate, tip: str, commit: str, head: str | None) -> Outcome | None:
         """Return None unless `commit`, which has been judged, weakens tests in another way than `head`."""
