@@ -171,14 +171,28 @@ def test_no_branch_of_a_batch_gets_the_credit_for_another(project):
 @pytest.mark.costly
 def test_a_pull_request_states_the_evidence(project, make_team):
     start(project)
-    team = make_team("github", protected=False)
-    workers = ForgeWorkers(project, team)
+    workers = ForgeWorkers(project, make_team("github", protected=False))
     workers.landing |= {"gates": True, "check": CHECK}
     workers.task("a", FIX + REFUND)
 
-    workers.reach("a", "CI")
+    assert f"Evidence: {FAILS}" in workers.reach("a", "CI")["body"]
 
-    assert f"Evidence: {FAILS}" in team.forge.pull_request(1).body
+
+@pytest.mark.costly
+def test_code_that_the_check_never_opens_is_named(project, workers):
+    start(project)
+    workers.task("a", FIX + REFUND + "echo 'def broken(' > tools.py; echo Text > GUIDE.md")
+    assert "\n  The check never opened tools.py\n" in workers.drain(gates=True, check=CHECK) + "\n"
+
+
+@pytest.mark.costly
+def test_tests_that_are_always_skipped_are_reported_once(project):
+    project.commit("test_a.py", "import pytest\ndef test_a(): pass\ndef test_b(): pytest.skip()")
+    finish(project, {"a": {"a.txt": "a"}, "b": {"b.txt": "b"}})
+
+    messages = land(project, check=CHECK)
+
+    assert (messages.count("landed: "), messages.count("Skipped 1 test")) == (2, 1)
 
 
 def table(rows):

@@ -55,9 +55,15 @@ class Tested(Struct, frozen=True, omit_defaults=True):
     """What a check that has let a change through has shown about it."""
 
     summary: str = ""  # such as "212 passed, 3 skipped"
-    gaps: tuple[str, ...] = ()  # sentences on the tests that gave no protection, and on flaky ones
+    gaps: tuple[str, ...] = ()  # sentences on its files that no test covers, and on flaky tests
     result: str = "passed"  # or "passed except for known failures"
     uncovered: tuple[str, ...] = ()  # what the project's CI runs, and the check does not
+    standing: tuple[str, ...] = ()  # like `gaps`, but the same for every change: skipped and failing tests
+
+    @property
+    def all_gaps(self) -> tuple[str, ...]:
+        """The sentences on all that the check does not show."""
+        return (*self.standing, *self.gaps)
 
 
 class Checked(Struct, frozen=True, omit_defaults=True):

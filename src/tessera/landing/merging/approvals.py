@@ -36,6 +36,7 @@ from tessera.repository.sandbox import policy
 from tessera.repository.workspace import included_files
 
 _SANDBOX_SETTINGS: Final = (config.FILE, included_files.FILE)  # Tessera reads them from the checkout
+_ONLY_COMMENTS: Final = "only comments, blank space or the plan"
 _REASONS: Final = {
     "commits": "It started from commits that would land with it:\n{commits}",
     "cancelled": "It includes work whose landing was cancelled: {cancelled}",
@@ -107,12 +108,16 @@ def hold_git_programs(repository: Repository, candidate: Candidate, tip: str, me
 def hold_for_acceptance(repository: Repository, candidate: Candidate) -> NeedsApproval | Refused | None:
     """Return None if a branch may continue to land, because it delivers something or was accepted.
 
+    Call this after the review stage, because a reviewed change to comments needs no acceptance.
+
     Why: docs/decisions/coding-agents.md#a-task-that-delivers-nothing-needs-acceptance
     """
     if candidate.reply:  # the agent has changed nothing since the round that passed this test
         return None
     if not repository.landing.gates or not (shortfall := _shortfall(repository, candidate, candidate.work)):
         return None
+    if shortfall == _ONLY_COMMENTS and candidate.saved_review():
+        return None  # its reviewer judges whether that was the task
     if returned := candidate.change.returned:
         # Merging comes after this test, so work that came back with a conflict has already passed it.
         was_accepted = returned.cause == Cause.CONFLICT and _shortfall(repository, candidate, returned)
@@ -192,7 +197,7 @@ def _shortfall(repository: Repository, candidate: Candidate, work: Work) -> str 
     other_rounds = {candidate.change.returned, *(work_in(each.output) for each in candidate.rounds)} - {work}
     if edits and any(Edit.CODE in _edits(repository, candidate, each) for each in other_rounds if each):
         return "no code in the end, because a later round withdrew it"
-    return "only comments, blank space or the plan" if edits == {Edit.COMMENTS} else None
+    return _ONLY_COMMENTS if edits == {Edit.COMMENTS} else None
 
 
 def _edits(repository: Repository, candidate: Candidate, work: Work) -> Iterator[Edit]:

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from tessera.changes import acceptance
 from tessera.changes.change import Cause, Change, Work
-from tessera.changes.evidence import Compared, Evidence, evidence_in
+from tessera.changes.evidence import PROOF_KEY, TESTS_KEY, Compared, Evidence, evidence_in
 from tessera.changes.lookups import find_change, latest_output
 from tessera.changes.models import Round
 from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, Review, review_in
@@ -252,5 +252,6 @@ def _inherit(candidate: Candidate) -> Reply:
         if review.approvers:
             reply = replace(reply, approved=reply.approved or review.commit)
     checkpoint.save(context, findings.VERDICT_KEY, findings.verdict_in(saved))
-    checkpoint.save(context, _REPLY_KEY, reply)
+    known = evidence_in(saved)
+    checkpoint.update(context, {TESTS_KEY: known.tests, PROOF_KEY: known.proof, _REPLY_KEY: reply})
     return reply

@@ -32,6 +32,7 @@ from tessera.repository.config import Landing, Part
 from tessera.repository.git import trees
 from tessera.repository.git.command import Git
 from tessera.repository.git.repository import Repository
+from tessera.repository.git.source_code import is_code
 from tessera.repository.languages import ci
 from tessera.repository.languages.registry import BY_NAME, LANGUAGES
 from tessera.repository.languages.toolchain import Directory
@@ -122,7 +123,8 @@ def report(repository: Repository, before: str, after: str, result: CheckResult)
     gaps = tuple(map(redact, _gaps(repository, before, after, result)))
     ending = " except for known failures" if result.named(Status.FAILED) else ""
     uncovered = tuple(map(redact, _uncovered(repository, after)))
-    return Tested(redact(result.summary), gaps, f"passed{ending}", uncovered)
+    standing = tuple(map(redact, _standing_gaps(repository, after, result)))
+    return Tested(redact(result.summary), gaps, f"passed{ending}", uncovered, standing)
 
 
 def _uncovered(repository: Repository, commit: str) -> list[str]:
@@ -135,19 +137,37 @@ def _uncovered(repository: Repository, commit: str) -> list[str]:
     return ci.not_covered(check, root)
 
 
-def _gaps(repository: Repository, before: str, after: str, result: CheckResult) -> Iterator[str]:
-    git = repository.clone.git
+def _standing_gaps(repository: Repository, after: str, result: CheckResult) -> Iterator[str]:
     if failed := result.named(Status.FAILED):
         yield f"No protection, because they already failed on {repository.target}, from {listed(failed)}"
     if steps := _stopped_steps(repository, after, result):
         yield f"Did not run past those failures: {_shown(steps)}"
     if skipped := result.named(Status.SKIPPED):
         yield f"Skipped {listed(skipped, NAMES_REPORTED_MAX)}"
+
+
+def _gaps(repository: Repository, before: str, after: str, result: CheckResult) -> Iterator[str]:
+    git = repository.clone.git
     if result.flaky:
         yield f"Flaky, because the same files failed and then passed: {', '.join(result.flaky)}"
     files = Files(git, after)
-    if projects := _unchecked_projects(files, git.changed_files(before, after), repository.landing, result):
+    changed = git.changed_files(before, after)
+    if projects := _unchecked_projects(files, changed, repository.landing, result):
         yield f"Unchecked, because none of its tests ran: {_shown(each.label for each in projects)}"
+    elif result.tests:
+        yield from _untested_files(files, changed, result)
+
+
+def _untested_files(files: Files, changed: Collection[str], result: CheckResult) -> Iterator[str]:
+    """Yield sentences on the changed code that no test can have run."""
+    unread = sorted(set(result.unread).intersection(changed))
+    if code := [path for path in unread if is_code(path) and not path.startswith(".")]:
+        yield f"The check never opened {_shown(code)}"
+    go = BY_NAME["Go"].sources  # Go compiles every package, and tests only those with test files
+    packages = {posixpath.dirname(path) for path in changed if re.search(go, path) and path in files.paths}
+    with_tests = {posixpath.dirname(path) for path in files.paths if packages and path.endswith("_test.go")}
+    if untested := sorted(packages - with_tests):
+        yield f"These Go packages have no test files: {_shown(each or '.' for each in untested)}"
 
 
 def _shown(items: Iterable[str]) -> str:

@@ -17,6 +17,7 @@ import msgspec
 
 from tessera.changes import events
 from tessera.changes.change import Cause, Ending, Work
+from tessera.changes.evidence import Evidence, evidence_in
 from tessera.changes.failures import failure_line
 from tessera.changes.problems import Kind
 from tessera.changes.stored import Accepted, Excerpt, Landed, Refused
@@ -157,6 +158,7 @@ class Pipeline:
         self._hold = hold
         self._prove = prove
         self._quiet = quiet
+        self._reported_gaps: tuple[str, ...] = ()
 
     def __call__(self, context: Context) -> HandOn | Release | Park:
         """Try to merge the branch of the change that is held, and return the handler's outcome."""
@@ -226,7 +228,7 @@ class Pipeline:
             return Release(outcome.seconds)
         if isinstance(outcome, Landed):
             outcome = _with_worth_reading(outcome, self._repository, candidate)
-            outcome = msgspec.structs.replace(outcome, evidence=candidate.evidence().line)
+            outcome = msgspec.structs.replace(outcome, evidence=_evidence_of_landed(candidate).line)
             if not outcome.left_out:
                 outcome = msgspec.structs.replace(outcome, remarks=comparison.remarks(candidate))
                 comparison.notify_earlier_tasks(candidate, outcome)
@@ -281,7 +283,16 @@ class Pipeline:
         if candidate.work.includes and not landed.left_out:
             _withdraw_included_reviews(candidate)
         if not self._quiet:
-            self._say(_landed_line(candidate, landed, with_subtasks))
+            self._say(_landed_line(candidate, landed, with_subtasks) + self._new_gaps(candidate))
+
+    def _new_gaps(self, candidate: Candidate) -> str:
+        """Return lines on what the check does not show. Those that hold for every change appear once."""
+        advance = destinations.read_advance(candidate.context)
+        if advance is None:
+            return ""
+        gaps = [gap for gap in advance.tested.all_gaps if gap not in self._reported_gaps]
+        self._reported_gaps = advance.tested.standing
+        return "".join(f"\n  {gap}" for gap in gaps)
 
     def _delete_branches(self, candidate: Candidate, task_ids: Iterable[str]) -> None:
         """Delete the agents' branches for `task_ids`, keeping any that have unmerged commits."""
@@ -305,10 +316,17 @@ def _landed_line(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) 
     amount = amount_text(sum(filter(None, costs)))
     cost = total_text(f", ${amount}", costs.count(None)) if any(costs) else ""
     title = team_tasks.with_id(candidate.title, candidate.task)
-    advance = destinations.read_advance(candidate.context)
-    gaps = "".join(f"\n  {gap}" for gap in advance.tested.gaps) if advance else ""
     line = f"landed: {title} ({files:,} file{'' if files == 1 else 's'}{cost})"
-    return f"{line}{_worth_reading_text(landed)}\n  {landed.evidence}.{gaps}"
+    return "\n  ".join([line + _worth_reading_text(landed), f"{landed.evidence}.", *landed.remarks])
+
+
+def _evidence_of_landed(candidate: Candidate) -> Evidence:
+    """Return the evidence for what has landed. A person may have merged an earlier round's pull request."""
+    current = candidate.evidence()
+    if current.tests is not None or candidate.pull_request is None:
+        return current
+    earlier = (evidence_in(each.landing) for each in reversed(candidate.rounds[:-1]))
+    return next((each for each in earlier if each.tests is not None), current)
 
 
 def _withdraw_included_reviews(landed: Candidate) -> None:

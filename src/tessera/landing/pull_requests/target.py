@@ -126,15 +126,15 @@ class PullRequestTarget:
             return self._perform(visit, situation, action)
         if delivery.is_empty(visit.candidate.output) and not visit.state.is_pushed:
             return self._services.prover.hold_on_target(visit.candidate) or publishing.withdraw(visit)
-        if not visit.state.is_pushed and (
-            hold := hold_for_acceptance(self._services.repository, visit.candidate)
-        ):
-            return publishing.close(visit, hold) if isinstance(hold, Refused) else hold
         is_unpublished = situation.pull_request is None and visit.state.record.head is None
         if is_unpublished and (unread := self._services.issue_comments.hold_early(visit.candidate)):
             return unread
         if outcome := _hold_for_review(visit, self._review, situation.pull_request):
             return outcome
+        if not visit.state.is_pushed and (
+            hold := hold_for_acceptance(self._services.repository, visit.candidate)
+        ):
+            return publishing.close(visit, hold) if isinstance(hold, Refused) else hold
         if visit.candidate.approvers():  # the review may have taken long
             situation = _observe(visit)
             action = next_action(situation)

@@ -25,7 +25,7 @@ from tessera.core.error_causes import error_summary
 from tessera.core.system.file_lock import locked
 from tessera.core.text.safe_text import shortened
 from tessera.repository.blockers import Blocked
-from tessera.repository.checks import results, stored_results
+from tessera.repository.checks import file_reads, results, stored_results
 from tessera.repository.checks.check_worktree import CheckWorktree
 from tessera.repository.checks.observation import Observation
 from tessera.repository.checks.results import CheckResult, PartResult, abridged
@@ -47,6 +47,7 @@ from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
 from tessera.worker import Failed, Stopped
 
 FLAKY_TESTS_MAX: Final = 10
+WATCHED_FILES_MAX: Final = 1_000
 SHOWN_CHARS: Final = 100  # of a command or a title in a progress line
 Examine = Callable[[Worktree, CheckResult], object]
 
@@ -255,6 +256,7 @@ class Checker:
     ) -> CheckResult:
         """Run the commands, and return the blank `result` with their outcome."""
         worktree = run.worktree
+        watched = [] if is_installed else file_reads.watch(worktree.path, self._changed_files(run.commit))
         try:
             self._set_up(run, label, is_installed=is_installed)
         except SetupFailed as error:
@@ -263,7 +265,7 @@ class Checker:
             examine(worktree, result)
             return result
         parts = [self._run_part(run, part, result.excused, label) for part in self._repository.landing.parts]
-        result = replace(result, parts=tuple(parts))
+        result = replace(result, parts=tuple(parts), unread=file_reads.unread(worktree.path, watched))
         failure = result.failure
         blocked = self._workspaces.blocked_hosts(worktree, failure.output) if failure else NONE_BLOCKED
         examine(worktree, result)
@@ -271,6 +273,13 @@ class Checker:
         if output := "\n".join(part.output for part in result.parts if part.code != 0 and part.output):
             blocked.ask_if_needed("the check failed", output)
         return replace(result, blocked=blocked)
+
+    def _changed_files(self, commit: str) -> list[str]:
+        """Return the first files in which `commit` differs from the target. Names must be valid text."""
+        with suppress(Blocked, GitError):  # the branch may exist only on the remote
+            changed = self._repository.clone.git.changed_files(self._repository.local_target(), commit)
+            return [path for path in changed if path.isprintable()][:WATCHED_FILES_MAX]
+        return []
 
     def _set_up(self, run: _Run, label: str, *, is_installed: bool) -> None:
         workspaces = self._workspaces

@@ -145,6 +145,7 @@ class CheckResult(Struct, frozen=True):
     blocked: BlockedHosts = NONE_BLOCKED
     excused: frozenset[str] = frozenset()  # the tests whose failure does not stop the runners
     flaky: tuple[str, ...] = ()  # the tests, or else the failure, that an earlier run of these files had
+    unread: tuple[str, ...] = ()  # files that differ from the target branch, and that no command has opened
     runs: int = 1  # of these files in a row
     conditions: str = ""  # a digest of the settings and the copied files
     started_at: int = 0  # in microseconds

@@ -27,6 +27,11 @@ def _lexer_for(path: str) -> Any:
     return lexer if lexer and lexer.name not in _PROSE else None
 
 
+def is_code(path: str) -> bool:
+    """Return True if a file's name is that of source code, a template or settings, unlike prose or images."""
+    return _lexer_for(path) is not None
+
+
 def classify(path: str, before: bytes, after: bytes) -> Edit:
     """Classify the change of a file's content from `before` to `after`. A missing file is empty."""
     if before == after or b"\0" in after:

@@ -218,9 +218,9 @@ def _lane(
 
         stages += [
             prover,
-            partial(approvals.hold_for_acceptance, repository),
             *([comments.hold_early] if comments else []),
             review,
+            partial(approvals.hold_for_acceptance, repository),
         ]
         target = MergeQueue(repository, checker, destination, turns, hold, say, runtime, last_stage)
     pipeline = Pipeline(repository, stages, target, say, attester, hold, prover.hold_on_target, quiet=quiet)

@@ -54,6 +54,8 @@ class Row(Struct, frozen=True):
         cost_usd: The cost of all its rounds and reviews, without the `unpriced` ones.
         detail: Its error, its question, or what git shows in place of its work.
         commands: What the user can do next, by purpose.
+        evidence: What shows that its landed work does its job.
+        remarks: What git shows about its rounds, such as work that a conflict's resolution dropped.
         branch: The branch in which it has landed, if it names one. Other work lands in the report's target.
     """
 
@@ -70,6 +72,8 @@ class Row(Struct, frozen=True):
     detail: str = ""
     commands: dict[str, str] = {}
     branch: str = ""
+    evidence: str = ""
+    remarks: tuple[str, ...] = ()
 
 
 class Run(Struct, frozen=True):
@@ -195,6 +199,8 @@ def rows_of(store: Tessera, tasks: Sequence[UserTask], target: Target | None, ad
             detail=redact(verdict.detail or step.detail),
             commands=step.commands,
             branch=verdict.moved_to or _own_branch(task),
+            evidence=landed.evidence if landed else "",
+            remarks=landed.remarks if landed else (),
         )
         if verdict.detail:
             row = structs.replace(row, status=verdict.status, commands={RUN_AGAIN: next_steps.redo(task)})

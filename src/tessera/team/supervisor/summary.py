@@ -98,6 +98,8 @@ class _Layout:
             cells = ((row.commit or "")[:COMMIT_CHARS], cost_of(row).rjust(cost_width))
             start = "".join(f"  {cell}" for cell in cells if cell) + "  "
             yield Line(visible(start) + shortened(row.title, self._width - len(start)))
+            for fact in filter(None, (row.evidence, *row.remarks)):
+                yield from self._wrapped(visible(fact))
             if row.worth_reading:
                 yield from self._excerpts(row)
         yield from self._more(len(rows) - len(shown))
