@@ -194,5 +194,6 @@ CLAUDE: Final = AgentProgram(
     # api.anthropic.com is optional if a gateway serves the model.
     optional_hosts=("api.anthropic.com", "downloads.claude.ai"),
     inherited_files=("CLAUDE.md", ".mcp.json"),
+    effort_variable="CLAUDE_CODE_EFFORT_LEVEL",
     fork_arguments=("--fork-session", "--resume"),
 )

@@ -134,6 +134,7 @@ class AgentProgram(NamedTuple):
 
     model_flag: str = "--model"  # selects the model on its command line
     acp_model_option: bool = True  # False if it needs `model_flag` under ACP too
+    effort_variable: str = ""  # overrides every other way of selecting the reasoning effort
     fork_arguments: tuple[str, ...] = ()  # followed by a session id, these open a copy of that conversation
 
     @property
@@ -153,6 +154,10 @@ class AgentProgram(NamedTuple):
     def model_arguments(self, model: str | None) -> tuple[str, ...]:
         """Return the command-line arguments that select `model`, or `()` if `model` is None."""
         return (self.model_flag, model) if model else ()
+
+    def effort_environment(self, effort: str | None) -> dict[str, str]:
+        """Return the variables without which the user's own would override `effort`."""
+        return {self.effort_variable: effort} if effort and self.effort_variable else {}
 
 
 def table(settings: object, *keys: str) -> Settings:

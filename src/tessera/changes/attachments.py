@@ -21,6 +21,7 @@ from tessera.core.names import ATTACHMENTS_MAILBOX
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
+    from tessera.queue.waits.models import TaskMessages
 
 PART_BYTES: Final = 84 << 10  # in base64, this fits in a message beside the longest path
 
@@ -72,6 +73,12 @@ def received_by(store: Tessera, task_id: str) -> list[File]:
         if hashlib.sha256(content).hexdigest() == part.of.digest:
             files.append(File(part.of, content))
     return files
+
+
+def without_files(page: TaskMessages) -> TaskMessages | None:
+    """Return a page of messages for people to read, or None if it has only the parts of files."""
+    others = [message for message in page.messages if message.mailbox != ATTACHMENTS_MAILBOX]
+    return msgspec.structs.replace(page, messages=others) if others else None
 
 
 def _parts(store: Tessera, task_id: str) -> Iterator[_Part]:

@@ -52,12 +52,14 @@ class Fallback(Struct, frozen=True, forbid_unknown_fields=True):
         model: The model to use.
         mode: The program's permission mode.
         account: The account that this fallback runs on, for tracking usage limits.
+        effort: The model's reasoning effort. Default: the block's, if the program and model are the same.
     """
 
     program: NonBlank | None = None
     model: NonBlank | None = None
     mode: str | None = None
     account: Account | None = None
+    effort: NonBlank | None = None
 
 
 class Agents(Struct, frozen=True, forbid_unknown_fields=True):
@@ -95,6 +97,8 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
             the agent is stopped and the attempt fails. Default: no limit.
         name: The name by which a lead chooses these agents, for example for their model. Default: the program
             and the block's position, such as `codex-2`.
+        effort: The model's reasoning effort, as its program names it, such as `low` or `high`. A `command`
+            gets it as `TESSERA_EFFORT`. A lead may choose another for a task. Default: the program's choice.
     """
 
     program: NonBlank | None = None
@@ -116,6 +120,7 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
     idle_seconds: PositiveFloat = 300
     timeout_seconds: PositiveFloat | None = None
     name: str | None = None
+    effort: NonBlank | None = None
 
     def __post_init__(self) -> None:
         if self.name is not None and not _BLOCK_NAME.fullmatch(self.name):
@@ -126,6 +131,8 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
             raise ValueError(
                 'a live session needs a `program`, such as "claude": replace `command`, or remove `live`'
             )
+        if self.effort and self.live and self.program == "opencode":
+            raise ValueError("a live session of opencode cannot have an `effort`: remove `effort` or `live`")
         if self.fallback and self.live:
             raise ValueError("a live session cannot have a `fallback`: remove `fallback` or `live`")
         if self.command and any(fallback.program for fallback in self.fallback):
@@ -398,6 +405,7 @@ class Review(Struct, frozen=True, forbid_unknown_fields=True):
         account: The account whose usage limit applies. Default: the program's name.
         by_default: Whether an agent reviews each change for which no reviewer is named. It is
             another program that is logged in, or else the author's program in a fresh conversation.
+        effort: The reviewer agent's reasoning effort, as in `[[agents]]`.
     """
 
     person: bool = False
@@ -412,14 +420,16 @@ class Review(Struct, frozen=True, forbid_unknown_fields=True):
     task_tokens: PositiveInt | None = None
     account: Account | None = None
     by_default: bool = True
+    effort: NonBlank | None = None
 
     def __post_init__(self) -> None:
         if self.program and self.command:
             raise ValueError("set either `program` or `command` under [review], not both")
-        if not self.agent and any((self.model, self.prompt, self.task_usd, self.task_tokens, self.account)):
+        for_agent = (self.model, self.effort, self.prompt, self.task_usd, self.task_tokens, self.account)
+        if not self.agent and any(for_agent):
             raise ValueError(
                 "[review] has settings for a reviewer agent, but no reviewer: set `program` or `command`,"
-                " or remove `model`, `prompt`, `task_usd`, `task_tokens` and `account`"
+                " or remove `model`, `effort`, `prompt`, `task_usd`, `task_tokens` and `account`"
             )
 
     @property
@@ -427,7 +437,7 @@ class Review(Struct, frozen=True, forbid_unknown_fields=True):
         """The settings of the reviewer agent, or None if there is none."""
         if not (self.program or self.command):
             return None
-        shared = ("program", "command", "model", "prompt", "task_usd", "task_tokens", "account")
+        shared = ("program", "command", "model", "effort", "prompt", "task_usd", "task_tokens", "account")
         return Agents(**{name: getattr(self, name) for name in shared})
 
 

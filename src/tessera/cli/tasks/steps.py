@@ -18,6 +18,7 @@ import click
 import msgspec
 
 from tessera.api.durable_tasks import rerun_key, step_key, visible_doubts
+from tessera.changes.attachments import without_files
 from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.errors import Forbidden, NotFound
@@ -372,7 +373,9 @@ def show_messages(store: Tessera, emit: Any, task_id: str) -> None:
     """Print a task's newest messages, unless it has none or the command was given `--json`."""
     with suppress(NotFound, Forbidden):  # the task may be a retry that this key cannot read
         if not options.wants_json() and (last := store.task_messages(task_id, limit=0).last):
-            emit(store.task_messages(task_id, after=max(0, last - MESSAGES_PER_PAGE_MAX)))
+            newest = store.task_messages(task_id, after=max(0, last - MESSAGES_PER_PAGE_MAX))
+            if page := without_files(newest):
+                emit(page)
 
 
 @view

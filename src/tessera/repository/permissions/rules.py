@@ -7,10 +7,12 @@ quoted here-documents.
 
 from __future__ import annotations
 
+import glob
 import os
 import re
 import shlex
 from collections.abc import Sequence
+from copy import copy
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
@@ -142,8 +144,15 @@ class Rules:
         self._read_only = read_only
         self._rules = [_parse_rule(rule) for rule in allowed]
 
-    def allow(self, request: Request, worktree: str) -> bool:
-        """Return True if the agent may take the action in `request` without asking a person."""
+    def allow(self, request: Request, worktree: str, attachments: Path | None = None) -> bool:
+        """Return True if the agent may take the action in `request` without asking a person.
+
+        `attachments` is the directory with its task's files, which it may read.
+        """
+        if attachments is not None:
+            extended = copy(self)
+            extended._rules = [*self._rules, ("read", f"{glob.escape(str(attachments.resolve()))}/*")]
+            return extended.allow(request, worktree)
         kind = request.kind
         patterns = self._patterns(request.kind)
         root = Path(worktree).resolve()

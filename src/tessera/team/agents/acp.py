@@ -87,7 +87,8 @@ class AcpHandler(TaskHandler):
     def _agent(self, saved: Checkpoint) -> Agent:
         choice = self._chooser.choice_of(saved)
         assert choice is not None
-        return self._agent_of(choice, self._block) if saved.requested_model else self._agents[choice]
+        is_requested = saved.requested_model or saved.requested_effort
+        return self._agent_of(choice, self._block) if is_requested else self._agents[choice]
 
     def _block_of(self, saved: Checkpoint) -> Agents:
         return self._agent(saved).block
@@ -120,7 +121,7 @@ class AcpHandler(TaskHandler):
             partial(self._announce, context),
         )
         ending = Ending(context, saved, worktree)
-        mailbox = Mailbox(context, saved)
+        mailbox = Mailbox(context, saved, worktree)
         outcome: Report | Park | Request | None = None
 
         async def converse(prompt: str) -> Turn:
@@ -168,13 +169,15 @@ class AcpHandler(TaskHandler):
                     usage,
                 )
                 try:
-                    usd_max = share.cap(None if budget.usd is None else budget.usd - budget.spent_usd)
-                    is_resumed = await self._open(conversation, context, saved, usd_max, tools)
+                    cap = share.cap(None if budget.usd is None else budget.usd - budget.spent_usd)
+                    is_resumed = await self._open(conversation, context, saved, cap, share, tools)
                     # Keep a login problem open until the model responds: reopening it wakes the lead.
                     await asyncio.to_thread(blockers.resolve, context, keep=Kind.PROGRAM)
                     if (saved.session or saved.continues) and not is_resumed:  # the conversation is lost
                         situation = [prompts.unfinished_work(saved.worktree)]
-                        first = await asyncio.to_thread(self._first_prompt, context, saved, situation)
+                        first = await asyncio.to_thread(
+                            self._first_prompt, context, saved, worktree, situation
+                        )
                         prompt = f"{first}\n\n{prompt}"
                     saved.session = conversation.session_id
                     saved.model = conversation.model
@@ -214,6 +217,7 @@ class AcpHandler(TaskHandler):
         context: Context,
         saved: Checkpoint,
         usd_max: float | None,
+        share: Share,
         tools: ToolSocket,
     ) -> bool:
         """Open and configure the agent's session. Return True if an earlier session was resumed."""
@@ -226,6 +230,7 @@ class AcpHandler(TaskHandler):
             session or None,
             session_usd,
             usd_max=usd_max,
+            is_share=usd_max == share.usd,
         )
         await conversation.configure()
         return is_resumed

@@ -87,6 +87,8 @@ class ShellCommandHandler(TaskHandler):
             env = await asyncio.to_thread(tools.environment, launcher, self._settings.store_env)
             env |= granted.env
             env |= {"TESSERA_MODEL": saved.model} if saved.model else {}
+            choice = self._chooser.choice_of(saved)
+            env |= {"TESSERA_EFFORT": choice.effort} if choice and choice.effort else {}
             handler = CommandHandler(
                 argv,
                 env,

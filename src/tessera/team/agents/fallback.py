@@ -1,7 +1,7 @@
 """Choose the agent program and model for each task, and report switches to and from fallbacks.
 
 A *fallback* takes over when the first choice is at its usage limit, or when the task has failed or been sent
-back. The task's assignment may name the model.
+back. The task's assignment may name the model and its effort.
 """
 
 from __future__ import annotations
@@ -44,9 +44,11 @@ class Chooser:
         self._say = say
         self._has_left_first_choice = False  # because its account was paused
 
-    def choices(self, model: str) -> list[Choice]:
-        """Return the first choice and the fallbacks for a task whose assignment names `model`, or none."""
-        return choices_of(replace(self._block, model=model)) if model else self._own
+    def choices(self, model: str, effort: str) -> list[Choice]:
+        """Return the first choice and the fallbacks for a task. Its assignment may name a model or effort."""
+        if not (model or effort):
+            return self._own
+        return choices_of(replace(self._block, model=model or self._block.model, effort=effort or None))
 
     def choice_of(self, saved: Checkpoint) -> Choice | None:
         """Return the agent program and model with which to continue the attempt in `saved`.
@@ -54,7 +56,8 @@ class Chooser:
         Prefer the attempt's exact settings, and otherwise any settings with the same agent program. Return
         None if this worker is not configured for that program.
         """
-        known = self.choices(saved.requested_model) if saved.requested_model else self._known
+        requested = (saved.requested_model, saved.requested_effort)
+        known = self.choices(*requested) if any(requested) else self._known
         same_program = [choice for choice in known if choice.name == saved.program]
         exact = [choice for choice in same_program if choice.key == saved.choice]
         return next(iter(exact or same_program), None)
@@ -74,7 +77,7 @@ class Chooser:
                 " `command`. To continue without it, call tell with `to`",
                 retry=False,
             )
-        choices = self.choices(model)
+        choices = self.choices(model, change_of(context).assignment.effort)
         paused = self._accounts.paused()
         current = None if resumed is None else self.choice_of(resumed)
         if resumed is not None and current is not None and not current.wait_seconds(paused):

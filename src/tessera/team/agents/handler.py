@@ -314,7 +314,9 @@ class TaskHandler(ABC):
                 case _:
                     await asyncio.to_thread(_return_to_agent, context, saved)
                     await asyncio.to_thread(Mailbox(context, saved).limit_dialogue, runs)
-                    prompt = await asyncio.to_thread(self._prompt, context, saved, notes, is_resumed)
+                    prompt = await asyncio.to_thread(
+                        self._prompt, context, saved, worktree, notes, is_resumed
+                    )
                     outcome = await self._run_agent(context, saved, worktree, prompt)
                     runs += 1
                     is_resumed = True
@@ -386,20 +388,29 @@ class TaskHandler(ABC):
             return None
         return await asyncio.to_thread(self._conclude, context, saved, worktree, reply)
 
-    def _prompt(self, context: Context, saved: Checkpoint, prompt_notes: list[str], is_resumed: bool) -> str:
+    def _prompt(
+        self,
+        context: Context,
+        saved: Checkpoint,
+        worktree: Worktree,
+        prompt_notes: list[str],
+        is_resumed: bool,
+    ) -> str:
         saved.sent = saved.heard
-        mailbox = Mailbox(context, saved)
+        mailbox = Mailbox(context, saved, worktree)
         if saved.continues:
             return prompts.feedback(context, saved.worktree, [*prompt_notes, *mailbox.take()])
         if is_resumed and saved.session:
             return prompts.resumed([*prompt_notes, prompts.COMMANDS_STOPPED, *mailbox.take()])
         unfinished = [prompts.unfinished_work(saved.worktree)] if is_resumed else []
-        return self._first_prompt(context, saved, [*unfinished, *prompt_notes])
+        return self._first_prompt(context, saved, worktree, [*unfinished, *prompt_notes])
 
-    def _first_prompt(self, context: Context, saved: Checkpoint, situation: list[str]) -> str:
+    def _first_prompt(
+        self, context: Context, saved: Checkpoint, worktree: Worktree, situation: list[str]
+    ) -> str:
         """Return the prompt for a new conversation, with all messages to the task."""
         saved.sent = saved.heard = []  # a new conversation needs every message
-        situation = [*situation, *Mailbox(context, saved).take()]
+        situation = [*situation, *Mailbox(context, saved, worktree).take()]
         spec = self._settings.spec
         has_searches = agent_tools.has_searches(context)
         return prompts.first(context, saved, self.rules, spec, self._repository, situation, has_searches)
@@ -465,7 +476,7 @@ class TaskHandler(ABC):
         choice = self._chooser.choice_of(saved)
         assert choice is not None
         cause = error.account_error
-        choices = self._chooser.choices(saved.requested_model)
+        choices = self._chooser.choices(saved.requested_model, saved.requested_effort)
         has_fallback = cause is not None and limits.has_fallback(choice.scope_of(cause), choices)
         if cause and cause.remedy and not (cause.kind == "credit" and has_fallback):
             is_sandboxed = self._workspaces.sandbox is not None

@@ -13,11 +13,13 @@ from functools import cached_property
 from typing import Final
 
 from tessera.core.errors import RateLimited, Unavailable
-from tessera.landing.lifecycle import issue_messages
+from tessera.landing.lifecycle import attached_files, issue_messages
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
+from tessera.landing.lifecycle.attached_files import AttachedFile
 from tessera.landing.lifecycle.held_change import change_of
 from tessera.landing.lifecycle.prompt_text import MAY_NEED_NO_CHANGE
 from tessera.queue.models import Note
+from tessera.repository.git.worktree import Worktree
 from tessera.team.agents import history, prompts
 from tessera.worker import Context
 
@@ -30,6 +32,7 @@ class Mailbox:
 
     context: Context
     saved: Checkpoint
+    worktree: Worktree | None = None  # gets the task's files whenever messages are taken
 
     @cached_property
     def _task_ids(self) -> list[str]:
@@ -41,10 +44,18 @@ class Mailbox:
         return [note for note in notes if note.note_id not in self.saved.heard]
 
     def take(self) -> list[str]:
-        """Return the unsent instructions and messages as paragraphs of a prompt, and mark them as sent."""
+        """Return the unsent instructions, messages and files as paragraphs, and mark them as sent."""
         new = self._unsent()
-        self.saved.sent = [*self.saved.sent, *new]
-        return list(new.values())
+        files = [file for file in self._files() if file.key not in self.saved.sent]  # they precede a message
+        self.saved.sent = [*self.saved.sent, *new, *(file.key for file in files)]
+        return [*new.values(), *filter(None, [attached_files.paragraph(files)])]
+
+    def _files(self) -> list[AttachedFile]:
+        if self.worktree is None:
+            return []
+        context = self.context
+        assignment = change_of(context).assignment
+        return attached_files.provide(context.store, context.lease.task_id, assignment, self.worktree)
 
     def has_unsent(self) -> bool:
         """Return True if there is something to take. Return False while the store is unavailable."""

@@ -88,7 +88,10 @@ class Asker:
         If no answer arrives in time, store the request in `pending` and return None.
         """
         rules = self._mode_rules or self._rules
-        is_allowed = await asyncio.to_thread(rules.allow, request, str(self._worktree.path))
+        worktree = self._worktree
+        is_allowed = await asyncio.to_thread(
+            rules.allow, request, str(worktree.path), worktree.agent.attachments
+        )
         leaves_mode = request.kind == "switch_mode"
         if not is_allowed:
             request = await asyncio.to_thread(self._fitted, request)

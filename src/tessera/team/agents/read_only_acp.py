@@ -97,12 +97,14 @@ class AcpAgent:
         try:
             if not conversation.session_id:
                 await conversation.start()
+                usd_max = self._share.cap(self._budget.usd)
                 await conversation.open(
                     self._worktree.path,
                     tools=(),
                     session_id=None,
                     session_usd=0,
-                    usd_max=self._share.cap(self._budget.usd),
+                    usd_max=usd_max,
+                    is_share=usd_max == self._share.usd,
                 )
                 await conversation.configure()
             self._require_budget()
@@ -137,7 +139,10 @@ class AcpAgent:
             raise ShareUsedUp("the agent has used up what remains of the daily budget")
 
     async def _decide(self, request: Request) -> str:
-        if await asyncio.to_thread(self._rules.allow, request, str(self._worktree.path)):
+        worktree = self._worktree
+        if await asyncio.to_thread(
+            self._rules.allow, request, str(worktree.path), worktree.agent.attachments
+        ):
             return ALLOW
         self._progress(f"refused: {request.key}", None)
         return REFUSE

@@ -98,6 +98,7 @@ class CommandAgent:
                 **self._env,
                 **granted.env,
                 **({"TESSERA_MODEL": choice.model} if choice.model else {}),
+                **({"TESSERA_EFFORT": choice.effort} if choice.effort else {}),
             }
             launcher = workspaces.launcher(worktree, granted.access + command_access)
             child = launcher.start(

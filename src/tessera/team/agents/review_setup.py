@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from tessera.repository.worker_spec import WorkerSpec
     from tessera.repository.workspace.workspaces import Workspaces
 
-_REVIEWER_FIELDS: Final = ("program", "command", "model", "account", "task_usd", "task_tokens")
+_REVIEWER_FIELDS: Final = ("program", "command", "model", "effort", "account", "task_usd", "task_tokens")
 
 
 def review_stage(

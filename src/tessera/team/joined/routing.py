@@ -46,6 +46,7 @@ from tessera.team.joined.tools.next_task import NEXT_TASK, NextTask, NextTasks
 from tessera.team.joined.tools.settings_tool import ProposeSettings
 from tessera.team.joined.tools.store_tools import StoreTools
 from tessera.team.lead import delegation_tools
+from tessera.team.lead.outside_files import DialogNeeded
 from tessera.team.lead.reporter import Held
 from tessera.team.lead.sender import Sender
 from tessera.wake import paths
@@ -184,17 +185,19 @@ class Teammate:
             if isinstance(request, NextTask):
                 return await self._next_tasks.call(request)
             if isinstance(request, delegation_tools.Request):
-                return Result(escape_controls(await self._send(tool, request)))  # it has agents' text
+                return Result(escape_controls(await self._send(tool, request, caller)))  # agents' text
             if isinstance(request, ProposeSettings):
                 return await asyncio.to_thread(tool.function, session, request, caller)
             return await asyncio.to_thread(tool.function, session, request)
+        except DialogNeeded as needed:
+            return Result(None, forms=needed.forms)
         except Unavailable as error:
             situation = session.starter.situation()
             return error_result(situation.explain(error) if situation else error)
         except TesseraError as error:
             return error_result(error)
 
-    async def _send(self, tool: Declaration, request: delegation_tools.Request) -> str:
+    async def _send(self, tool: Declaration, request: delegation_tools.Request, caller: Caller) -> str:
         """Run `delegate`, `status`, `tell` or `cancel`. `status` may first wait for news."""
         await self._follow_leases()
         held = None
@@ -206,7 +209,7 @@ class Teammate:
                 await asyncio.wait_for(self._until_needed(), request.seconds)
         async with self._sending:
             return await asyncio.to_thread(
-                self._sender.run, tool, request, self._held() if held is None else held
+                self._sender.run, tool, request, self._held() if held is None else held, caller
             )
 
     async def _held_for(self, request: delegation_tools.Delegate) -> Held:

@@ -32,6 +32,8 @@ class Delegate(Model, frozen=True):
     branch: Annotated[str, Meta(max_length=200)] | None = None
     uncommitted: bool | None = None
     proof: str | None = None
+    files: list[str] | None = None
+    effort: str | None = None
 
     def earlier(self) -> list[str]:
         """Return the ids of the tasks that come first. Raise `InvalidRequest` if only some must succeed."""
@@ -60,6 +62,7 @@ class Tell(Model, frozen=True):
     text: str
     to: str | None = None
     branch: str | None = None
+    files: list[str] | None = None
 
 
 class Cancel(Model, frozen=True):
@@ -90,6 +93,9 @@ _TOOLS: Final = (
         "for an opinion or research on your files, including uncommitted changes. Its edits are discarded",
         review="with change, only if the user chose: a reviewer such as codex, or none",
         model="with worktree, only if the user chose: such as haiku",
+        effort="of reasoning, like model: such as low",
+        files="with worktree: paths of ignored, new or outside files that it needs, such as a screenshot or "
+        "log. Never committed",
         ask_user="with change: the user sees the diff, and must approve it first",
         attempts="with change, instead of to: agents that each try it, such as [codex, claude:haiku]. "
         "The user picks one",
@@ -119,6 +125,7 @@ _TOOLS: Final = (
         text="a title line, then the details",
         to="to move a worktree task to another program",
         branch="to move an unlanded change to this branch",
+        files="to attach",
     ),
     own_tool(
         "cancel",

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from tessera.api.untrusted import attributed, quote
 from tessera.changes import acceptance, proofs
-from tessera.changes.assignments import Assignment, Delivery, Merge, with_assignment
+from tessera.changes.assignments import Assignment, Attachment, Delivery, Merge, with_assignment
 from tessera.changes.change import Phase
 from tessera.changes.git_history.branches import Branches
 from tessera.changes.lookups import find_change, newest_change
@@ -33,6 +33,7 @@ from tessera.models import SentTask, TaskView
 from tessera.queue.models import Lease
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.lead import blocking_delegation
+from tessera.team.lead.attaching import HOW_TO_ATTACH
 from tessera.team.lead.delegation_tools import Delegate
 from tessera.team.started.records import Place
 
@@ -140,7 +141,9 @@ def merge_of(found: StoredChange | None) -> Merge | None:
     return change.assignment.merge if change.assignment.merge.target or has_reached_lander else None
 
 
-def assignment_for(session: JoinedSession, request: Delegate, model: str) -> Assignment | None:
+def assignment_for(
+    session: JoinedSession, request: Delegate, model: str, attached: tuple[Attachment, ...]
+) -> Assignment | None:
     """Return the assignment of a new task on the lead's checkout, or None if it starts no agent."""
     options = (request.review, request.ask_user, request.branch, request.proof)
     if request.worktree != "change" and any(options):
@@ -157,7 +160,7 @@ def assignment_for(session: JoinedSession, request: Delegate, model: str) -> Ass
     if proof:
         session.starter.require_sandbox()
     place = _place_of_request(session, request) if request.worktree == "change" else None
-    assignment = session.starter.prepare(request.worktree, request.text, place)
+    assignment = session.starter.prepare(request.worktree, request.text, place, attached)
     if place is not None:
         merge = replace(
             assignment.merge,
@@ -166,7 +169,13 @@ def assignment_for(session: JoinedSession, request: Delegate, model: str) -> Ass
             has_default_review=not request.review,
         )
         assignment = replace(assignment, merge=merge, proof=proof)
-    return replace(assignment, model=model, runs_after_failures=bool(request.after and not request.needs))
+    return replace(
+        assignment,
+        model=model,
+        effort=request.effort or "",
+        attachments=attached,
+        runs_after_failures=bool(request.after and not request.needs),
+    )
 
 
 def started_fields(brief: dict[str, Any], assignment: Assignment) -> dict[str, Any]:
@@ -180,7 +189,9 @@ def identity_of(assignment: Assignment) -> list[Any]:
     merge = assignment.merge
     place = None if assignment.is_read_only else (merge.target, merge.lander, merge.needs_approval)
     others = (assignment.model, merge.is_uncommitted, assignment.proof and [assignment.proof.command])
-    return [assignment.after, place, assignment.runs_after_failures, *filter(None, others)]
+    files = [[each.path, each.digest] for each in assignment.attachments]
+    effort = assignment.effort and {"effort": assignment.effort}
+    return [assignment.after, place, assignment.runs_after_failures, *filter(None, (*others, files, effort))]
 
 
 def require_order(session: JoinedSession, earlier: Iterable[str], assignment: Assignment | None) -> None:
@@ -217,6 +228,7 @@ def remarks_on_files(assignment: Assignment) -> list[str]:
     lines = [f"The agent gets a copy of your checkout, {changes}."]
     if omitted := "\n".join(snapshot.omitted):
         lines.append(f"It does not get the uncommitted content of:\n{quote(omitted)}")
+        lines.append(HOW_TO_ATTACH)
     return lines
 
 
@@ -237,11 +249,13 @@ def _remarks_on_change(change: Merge) -> list[str]:
         lines.append(f"The agent lacks your uncommitted changes to:\n{quote(missing)}")
     if missing and not (change.base or change.is_uncommitted):
         lines.append("If it edits one of these files, its change waits until yours is committed or stashed.")
+    if missing and not change.ignored:
+        lines.append(HOW_TO_ATTACH)
     if ignored := "\n".join(change.ignored):
         lines.append(f"The agent lacks these named files, because git ignores them:\n{quote(ignored)}")
         lines.append(
-            "If it needs one without secrets, send the content with tell. To give it to every agent, the"
-            " user can add it to `copy` under [workspace] in swarm.toml, and run `tessera team`."
+            f"{HOW_TO_ATTACH} To give one to every agent, even with secrets, the user can add it to `copy`"
+            " under [workspace] in swarm.toml, and run `tessera team`."
         )
     return lines
 

@@ -16,21 +16,30 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from tessera.api.untrusted import attributed, quote_note
-from tessera.changes import cancelling, steering
+from tessera.changes import attachments, cancelling, steering
 from tessera.changes.assignments import Assignment
 from tessera.changes.lookups import find_change, newest_change
 from tessera.changes.names import attempt_ids
-from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
+from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound, TesseraError
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import ORIGIN, PART_CANCELLED, origin_of, sender_of
-from tessera.mcp.declarations import Declaration
+from tessera.mcp.declarations import Caller, Declaration
 from tessera.models import Lease, TaskView
 from tessera.monitoring.agent_reasons import unseen_note
 from tessera.queue.state import removed_tasks
 from tessera.team.joined.joined_session import JoinedSession
 from tessera.team.joined.neighbours import Neighbours
-from tessera.team.lead import attempts, blocking_delegation, change_reports, follow_ups, new_tasks, stalls
+from tessera.team.lead import (
+    attaching,
+    attempts,
+    blocking_delegation,
+    change_reports,
+    follow_ups,
+    new_tasks,
+    stalls,
+)
+from tessera.team.lead.attaching import Gathered
 from tessera.team.lead.delegation_tools import Cancel, Delegate, Request, Tell
 from tessera.team.lead.other_leads import OtherLeads
 from tessera.team.lead.reporter import Held, Reporter
@@ -42,6 +51,7 @@ _CANCELLED: Final = (
     "Cancelled. Any task that was to run after it still runs, without its result. One that needs it waits"
     " for your decision."
 )
+_NO_FILES: Final = "files: only a worktree task can have them"
 
 
 class _NewTask(NamedTuple):
@@ -54,6 +64,7 @@ class _NewTask(NamedTuple):
     origin: str
     parent: Lease | None  # the held task of which it is a part
     waiter: Lease | None  # the same task, unless waiting could cause a deadlock
+    gathered: Gathered
 
 
 class Sender:
@@ -65,6 +76,7 @@ class Sender:
         self._run_id = runtime.new_id("run")  # stands for the conversation of an unknown client
         self._list = SentList(session, directory)
         self._neighbours = Neighbours(session)
+        self._caller = Caller()  # of the running tool
         self.reporter = Reporter(session, self._list, runtime)
 
     def waiters(self, held: Held) -> set[str | None]:
@@ -76,8 +88,9 @@ class Sender:
         """Return True if an unfinished or unread task was delegated for a held one."""
         return any(stalls.by_waiter(list(self._list.tasks.values()), held))
 
-    def run(self, tool: Declaration, request: Request, held: Held) -> str:
-        """Carry out a tool call, and return text for the model."""
+    def run(self, tool: Declaration, request: Request, held: Held, caller: Caller) -> str:
+        """Carry out a tool call, and return text for the model. Raise `DialogNeeded` to ask the user."""
+        self._caller = caller
         self.reporter.forget()
         self.reporter.refresh()
         return tool.function(self, request, held)
@@ -107,10 +120,12 @@ class Sender:
         is_known = not self._list.tasks.keys().isdisjoint(task_ids)
         if not is_known:
             self._enqueue(new, task_ids)
+        self._attach(new.gathered, task_ids)
 
         lines = [f"{'Already delegated' if is_known else 'Delegated'} as {', '.join(task_ids)}."]
         if new.assignment:
             lines += new_tasks.remarks_on_files(new.assignment)
+            lines += new.gathered.remarks
             lines += filter(None, [self._session.starter.notice])
         if request.attempts:
             lines.append(attempts.PICKING)
@@ -133,7 +148,12 @@ class Sender:
         owner = origin if waiter else session.name
         identity = [owner, fields["queue"], request.text.strip(), recipient, after]
 
-        assignment = new_tasks.assignment_for(session, request, model)
+        gathered = Gathered()
+        if request.worktree:
+            names = request.files or ()
+            proof = request.proof if request.worktree == "change" else None
+            gathered = attaching.gather(session, self._caller, names, request.text, proof or "")
+        assignment = new_tasks.assignment_for(session, request, model, gathered.attachments)
         new_tasks.require_order(session, after, assignment)
         if assignment:
             fields |= new_tasks.started_fields(fields["brief"], assignment)
@@ -141,7 +161,24 @@ class Sender:
         elif request.needs:
             identity.append("needs")
         fields |= new_tasks.dependency_fields(session.store(), after, are_needed=bool(request.needs))
-        return _NewTask(fields, [*identity, *agents[1:]], assignment, agents, origin, parent, waiter)
+        return _NewTask(
+            fields, [*identity, *agents[1:]], assignment, agents, origin, parent, waiter, gathered
+        )
+
+    def _attach(self, gathered: Gathered, task_ids: list[str]) -> None:
+        """Send a call's files to its tasks, whose agents wait for them. Cancel the tasks if that fails."""
+        store = self._session.store()
+        try:
+            for task_id in task_ids if gathered.files else ():
+                if store.task(task_id).state not in ENDED_STATES:  # the call may be a repetition
+                    attachments.send(store, task_id, gathered.files)
+        except TesseraError:
+            for task_id in task_ids:
+                with suppress(TesseraError):
+                    cancelling.cancel(store, task_id, "its files could not be stored")
+                    self._list.mark_read([task_id])
+            raise
+        gathered.finish(store)
 
     def _enqueue(self, new: _NewTask, task_ids: list[str]) -> None:
         session = self._session
@@ -186,11 +223,16 @@ class Sender:
         session = self._session
         if request.worktree:
             _require_lead(held)
-            if request.model:
-                return session.starter.with_model(request.to, request.model, session.member.program)
-            return session.starter.recipient(request.to, session.member.program), ""
-        if request.model:
-            raise InvalidRequest("model: a running agent keeps its model", next="Set worktree, to start one.")
+            return session.starter.choose(request.to, request.model, request.effort, session.member.program)
+        for name in ("model", "effort"):
+            if getattr(request, name):
+                raise InvalidRequest(
+                    f"{name}: a running agent keeps its {name}", next="Set worktree, to start one."
+                )
+        if request.files:
+            raise InvalidRequest(
+                _NO_FILES, next="Set worktree, or give the files' absolute paths in the text."
+            )
         recipient = session.roster.resolve(request.to) if request.to else None
         if recipient == session.name:
             raise InvalidRequest("to: that is your own name", next="Do the work, or name another agent.")
@@ -229,6 +271,8 @@ class Sender:
                 f"{'to' if request.to else 'branch'}: only a worktree task can move",
                 next="Cancel it, and delegate it again.",
             )
+        if request.files:
+            raise InvalidRequest(_NO_FILES, next="Give the files' absolute paths in the text.")
         task_id = self._unfinished(task.task_id).task_id
         if find_change(store, task_id):  # `tessera up` serves the same queue
             try:
@@ -253,13 +297,15 @@ class Sender:
         unread_result = [Reports(session).of_task(session.store().task(task_id), 0)] if has_ended else []
         if has_ended or unread is None:
             _require_lead(held)
-        sent = follow_ups.send(session, request, self._runtime)
+        gathered = attaching.gather(session, self._caller, request.files or (), request.text)
+        sent = follow_ups.send(session, request, gathered, self._runtime)
+        gathered.finish(session.store())
         if sent.task_id != task_id:
             self._list.mark_read([task_id])
         self._list.take_over([sent.task_id])
         self.reporter.move_on()
         self.reporter.refresh()
-        return "\n".join([*unread_result, *sent.remarks, self.reporter.how_to_wait()])
+        return "\n".join([*unread_result, *sent.remarks, *gathered.remarks, self.reporter.how_to_wait()])
 
     def cancel(self, request: Cancel, held: Held) -> str:
         """Cancel a task, which then needs no reading."""

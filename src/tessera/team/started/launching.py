@@ -24,7 +24,16 @@ import msgspec
 from tessera.agent_programs import PROGRAMS
 from tessera.core.redaction import redact
 from tessera.core.text.safe_text import last_lines
-from tessera.team.started.records import Offer, Records, Repair, Repaired, Start, Started, SupervisorReport
+from tessera.team.started.records import (
+    Listing,
+    Offer,
+    Records,
+    Repair,
+    Repaired,
+    Start,
+    Started,
+    SupervisorReport,
+)
 from tessera.wake.presence import Process
 
 ERROR_CHARS_MAX: Final = 800
@@ -71,14 +80,14 @@ def repair(request: Repair, directory: Path, environ: Mapping[str, str]) -> Repa
     return _call("repair", request, Repaired, directory, environ)
 
 
-def list_models(block: str, directory: Path, environ: Mapping[str, str]) -> Offer:
-    """Ask the program of an `[[agents]]` block for its models."""
-    return _call("models", block, Offer, directory, environ)
+def list_models(request: Listing, directory: Path, environ: Mapping[str, str]) -> Offer:
+    """Ask the program of an `[[agents]]` block for its models and efforts."""
+    return _call("models", request, Offer, directory, environ)
 
 
 def _call(
     kind: str,
-    request: Start | Repair | str,
+    request: Start | Repair | Listing,
     response: type[Response],
     directory: Path,
     environ: Mapping[str, str],
@@ -125,7 +134,7 @@ class _Program:
         weakref.finalize(self, _close, process.stdin, process.stdout)
 
     def ask(
-        self, request: Start | Repair | str, response: type[Response], *, is_last: bool = False
+        self, request: Start | Repair | Listing, response: type[Response], *, is_last: bool = False
     ) -> Response:
         """Send a request, and return the first line that is a response. Any others are diagnostics."""
         stdin = self._process.stdin

@@ -128,6 +128,7 @@ class Start(msgspec.Struct, frozen=True):
     renews: bool = False  # replace one that is resting, because the caller's environment may have a new key
     text: str = ""  # of the task, which may name files
     place: Place = Place()
+    attached: tuple[str, ...] = ()  # the paths of the files that come with the task
 
 
 class Started(msgspec.Struct, frozen=True):
@@ -140,12 +141,20 @@ class Started(msgspec.Struct, frozen=True):
     advice: str = ""  # what the lead can do about `problem` without the user
 
 
-class Offer(msgspec.Struct, frozen=True):
-    """The models that a lead may choose for an `[[agents]]` block."""
+class Listing(msgspec.Struct, frozen=True):
+    """A request for the `Offer` of an `[[agents]]` block."""
 
-    problem: str = ""  # why there are none
+    block: str
+    model: str = ""  # whose efforts to list; default: the block's own
+
+
+class Offer(msgspec.Struct, frozen=True):
+    """The models and efforts that a lead may choose for an `[[agents]]` block."""
+
+    problem: str = ""  # why there are no models
     models: dict[str, str] = {}  # the display name of each id
     descriptions: dict[str, str] = {}  # by id, in the program's words
+    efforts: tuple[str, ...] = ()
 
 
 class Proposal(msgspec.Struct, frozen=True):

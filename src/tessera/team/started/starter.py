@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from tessera.changes import proofs
-from tessera.changes.assignments import Assignment
+from tessera.changes.assignments import Assignment, Attachment
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState
 from tessera.core.limits import SECOND_US
 from tessera.core.locations import repository_store
@@ -30,6 +30,7 @@ from tessera.team.started.launching import Launcher, list_models, repair
 from tessera.team.started.records import (
     ANY,
     Consent,
+    Listing,
     Offer,
     Place,
     Records,
@@ -52,6 +53,7 @@ _CHOOSE_MODEL: Final = (
     "If a listed model is the one that the user means, call again with it, and its agent as `to`. Otherwise"
     " tell the user, and choose no other model for them."
 )
+_CHOOSE_EFFORT: Final = "Call again with a listed effort, or without one, and tell the user."
 
 
 class Starter:
@@ -102,20 +104,30 @@ class Starter:
         default_name = next((agent.program for agent in consent.agents if agent.program == own_program), ANY)
         return consent.address(_known_name(consent, "to", to or default_name))
 
-    def with_model(self, to: str | None, model: str, own_program: str | None = None) -> tuple[str, str]:
-        """Return the address of agents that have a model, and the value for `Assignment.model`.
+    def choose(
+        self, to: str | None, model: str | None, effort: str | None, own_program: str | None = None
+    ) -> tuple[str, str]:
+        """Return the address of agents that have a model and an effort, and the value for `Assignment.model`.
 
-        Without `to`, any program may have it, and the lead's own is preferred. Raise `InvalidRequest`, with
-        the programs' lists, if none has.
+        Without `to`, any program may have the model, and the lead's own is preferred. Raise `InvalidRequest`,
+        with the programs' lists, if none has them.
         """
+        if not (model or effort):
+            return self.recipient(to, own_program), ""
         consent = self._consent()
         name = _known_name(consent, "to", to or ANY)
         agents = [agent for agent in consent.agents if name in (ANY, agent.name, agent.program)]
         agents.sort(key=lambda agent: agent.program != own_program)
-        selection = select_model(
-            agents, model, lambda block: list_models(block, self._directory, self._environ())
-        )
+        if model:
+            selections = [select_model(agents, model, lambda block: self._offer(Listing(block)))]
+        else:  # an effort alone is no reason to start another program
+            own = [agent for agent in agents if agent.program == own_program]
+            selections = [Selection(agent, "") for agent in own or agents]
+        selection = select_effort(selections, effort, self._offer) if effort else selections[0]
         return consent.address(selection.agent.name), selection.model
+
+    def _offer(self, request: Listing) -> Offer:
+        return list_models(request, self._directory, self._environ())
 
     def lander(self, review: str | None) -> str:
         """Return the address of the merge worker for `review`. Raise an error if it cannot."""
@@ -150,7 +162,9 @@ class Starter:
         except OSError:
             return False
 
-    def prepare(self, worktree: Worktree, text: str, place: Place | None = None) -> Assignment:
+    def prepare(
+        self, worktree: Worktree, text: str, place: Place | None = None, attached: Sequence[Attachment] = ()
+    ) -> Assignment:
         """Start the supervisor, and return the assignment of a task on the lead's checkout as it is now."""
         self._consent()
         if not self._directory.is_dir():
@@ -159,7 +173,10 @@ class Starter:
                 next="Ask the user to restart you in a checkout of the repository.",
             )
         before = self._supervisor()
-        request = Start(worktree, renews=before != self._own, text=text, place=place or Place())
+        paths = tuple(each.path for each in attached)
+        request = Start(
+            worktree, renews=before != self._own, text=text, place=place or Place(), attached=paths
+        )
         started = self._launcher.launch(request, self._environ())
         self._note_start(before)
         news = "" if started.baseline in self._baselines else started.baseline
@@ -266,6 +283,21 @@ def select_model(agents: Sequence[Startable], wanted: str, offer_of: Callable[[s
         name = agent.program if is_only and agent.name.startswith(f"{agent.program}-") else agent.name
         lines.append(f"{name}: {offer.problem or _listed_models(offer, wanted)}")
     raise InvalidRequest("\n".join([f"model: {wanted} is not available.", *lines]), next=_CHOOSE_MODEL)
+
+
+def select_effort(
+    selections: Sequence[Selection], wanted: str, offer_of: Callable[[Listing], Offer]
+) -> Selection:
+    """Return the first of `selections` whose model has the effort `wanted`, or raise `InvalidRequest`."""
+    lines = []
+    for selection in selections:
+        offer = offer_of(Listing(selection.agent.name, selection.model))
+        if wanted in offer.efforts:
+            return selection
+        offered = ", ".join(offer.efforts) or offer.problem or "its model has no choice of effort"
+        lines.append(f"{selection.agent.name}: {offered}")
+    heading = f"effort: {shortened(wanted, DESCRIPTION_CHARS_MAX)} is not available."
+    raise InvalidRequest("\n".join([heading, *lines]), next=_CHOOSE_EFFORT)
 
 
 def _find_model(offer: Offer, wanted: str, agent: Startable) -> str | None:

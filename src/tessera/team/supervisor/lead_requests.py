@@ -46,7 +46,16 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.processes import known_secrets
 from tessera.repository.workspace import included_files
 from tessera.team.setup import agreed_settings
-from tessera.team.started.records import Consent, Place, Records, Repair, Start, Started, SupervisorReport
+from tessera.team.started.records import (
+    Consent,
+    Listing,
+    Place,
+    Records,
+    Repair,
+    Start,
+    Started,
+    SupervisorReport,
+)
 from tessera.team.supervisor import locks, processes, progress, specs
 from tessera.team.verification.baseline import describe_baseline
 from tessera.wake.presence import this_process
@@ -85,7 +94,7 @@ def main() -> None:
     else:
         from tessera.team.supervisor.model_listing import list_models  # its SDK takes a second to load
 
-        _respond(list_models(msgspec.json.decode(sys.stdin.buffer.read(), type=str), records, runtime))
+        _respond(list_models(msgspec.json.decode(sys.stdin.buffer.read(), type=Listing), records, runtime))
 
 
 def _respond(response: msgspec.Struct) -> None:
@@ -127,10 +136,13 @@ def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
     checkout = Checkout(directory)
     no_ignored_files = Workspace(include=())  # a snapshot has none
     workspace = no_ignored_files if request.worktree == "read" else settings.workspace
-    ignored = _ignored_files_in(checkout, directory, request.text, workspace)
+    named = _ignored_files_in(checkout, directory, request.text, workspace)
+    ignored = [name for name in named if name not in request.attached]
     if request.worktree == "read":
         return Started(call=_snapshot(records, consent, settings, ignored, runtime), notice=notice)
-    merge = describe_change(checkout, directory, settings.landing, request.text, request.place, ignored)
+    merge = describe_change(
+        checkout, directory, settings.landing, request.text, request.place, ignored, request.attached
+    )
     if merge.is_uncommitted and (snapshot := _snapshot(records, consent, settings, (), runtime).snapshot):
         omitted = tuple(each for each in snapshot.omitted if not each.startswith(f"{FILE} "))
         merge = msgspec.structs.replace(merge, missing=omitted)
@@ -258,20 +270,28 @@ def _error_text(error: Exception) -> str:
 
 
 def describe_change(
-    checkout: Checkout, directory: Path, landing: Landing, text: str, place: Place, ignored: Sequence[str]
+    checkout: Checkout,
+    directory: Path,
+    landing: Landing,
+    text: str,
+    place: Place,
+    ignored: Sequence[str],
+    attached: Sequence[str] = (),
 ) -> Merge:
     """Return the options of the change `text` for a lead in `directory` of `checkout`.
 
     Create its branch, if it needs one. Raise `InvalidRequest` if it cannot land in `place`, or would lack
-    edits that it names. `ignored` are the paths in `text` that git ignores.
+    edits that it names. `ignored` are the paths in `text` that git ignores, and `attached` those of the files
+    that come with it.
     """
     current = checkout.branch_or_none() or ""
     if place.branch and not place.is_follow_up:
         _require_valid_branch(checkout, place.branch)
-    edited = [] if place.uncommitted else _edited(checkout, "normal")
+    edited = [] if place.uncommitted else _edited(checkout, "normal", attached)
     if place.uncommitted is None:
         has_directory = any(name.endswith("/") for name in edited)
-        _require_named_edits(_edited(checkout, "all") if has_directory else edited, checkout, directory, text)
+        files = _edited(checkout, "all", attached) if has_directory else edited
+        _require_named_edits(files, checkout, directory, text)
     target, base = _target_branch(checkout, current, landing, text, place)
     lacks_edits = not place.uncommitted and (base or target == current)
     return Merge(
@@ -317,9 +337,10 @@ def _target_branch(
     return target, ""
 
 
-def _edited(checkout: Checkout, untracked: str) -> list[str]:
+def _edited(checkout: Checkout, untracked: str, attached: Sequence[str]) -> list[str]:
     entries = uncommitted.changed_files(checkout, untracked)
-    return list(dict.fromkeys(uncommitted.printable(entry[1]) for entry in entries if entry != ("??", FILE)))
+    names = (uncommitted.printable(entry[1]) for entry in entries if entry != ("??", FILE))
+    return [name for name in dict.fromkeys(names) if name not in attached]
 
 
 def _require_named_edits(edited: list[str], checkout: Checkout, directory: Path, text: str) -> None:
@@ -327,7 +348,8 @@ def _require_named_edits(edited: list[str], checkout: Checkout, directory: Path,
         names = quote("\n".join(uncommitted.abridged(named)))
         raise InvalidRequest(
             f"the text names files with uncommitted changes, which the agent would lack:\n{names}",
-            next="Call again with uncommitted true to continue them, or false to start from the last commit.",
+            next="Call again with uncommitted true to continue them, or false to start from the last commit."
+            " If the agent only needs to read them, attach them with files instead.",
         )
 
 

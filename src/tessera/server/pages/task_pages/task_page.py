@@ -15,6 +15,7 @@ from msgspec.json import decode
 
 from tessera import models
 from tessera.access.guard import Guarded
+from tessera.changes.attachments import without_files
 from tessera.changes.transcripts import Recent
 from tessera.changes.work import Work, work_in
 from tessera.core import text_tasks
@@ -184,7 +185,7 @@ class TaskPage(Handlers):
         earlier = max(0, last - MESSAGES_PER_PAGE_MAX)
         page = models.ListTaskMessages(task_id, earlier, last - earlier)
         return {
-            "mail": await read(request, "task_messages", page) if last else None,
+            "mail": without_files(await read(request, "task_messages", page)) if last else None,
             "earlier_messages": earlier,
             "default_mailbox": DEFAULT_MAILBOX,
             "stop_mailbox": STOP_MAILBOX,

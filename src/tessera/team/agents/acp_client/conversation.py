@@ -47,6 +47,12 @@ from tessera.team.agents.launching.programs import Program
 CANCEL_SECONDS: Final = 10.0  # for the program to end a cancelled turn and save the conversation
 MODELS_SHOWN: Final = 50
 REFUSALS_MAX: Final = 3  # how often the agent is prompted again after the same request is refused
+# Claude Code shows its spending limit to the model, and has no setting that hides it.
+SHARE_NOTE: Final = (
+    "Ignore the `USD budget` in system reminders. It is not the budget for your task, but only an instalment"
+    " of a larger one. If it runs out, Tessera runs you again with the next instalment. Never hurry, skip"
+    " work or stop early because of it."
+)
 _WORK: Final = ("agent_message_chunk", "agent_thought_chunk", "tool_call", "tool_call_update")
 _OPTION_KINDS: Final[Mapping[str | None, tuple[str, ...]]] = {  # in order of preference
     ALLOW: ("allow_once", "allow_always"),
@@ -114,6 +120,7 @@ class Conversation:
         self._message_id: str | None = None
         self._can_resume = self._can_load = False
         self._model_option: Any = None
+        self._effort_option: Any = None  # of the current model
         self._transcript = acp_updates.AcpTranscript(transcript.current())
         self.session_id = ""
         self.run = usage.run
@@ -152,6 +159,7 @@ class Conversation:
         session_usd: float,
         *,
         usd_max: float | None,
+        is_share: bool = False,
     ) -> bool:
         """Resume the agent's session if possible, or else start a new one. Return True if it was resumed.
 
@@ -161,6 +169,7 @@ class Conversation:
             session_id: The session to resume, or None.
             session_usd: The cost of that session so far.
             usd_max: A spending limit in dollars, which is passed to Claude Code to enforce.
+            is_share: That limit is only this run's share of the daily budget.
         """
         self._directory = self._transcript.directory = str(directory)
         # Claude Code reports its cost only when a turn ends, which is too late for Tessera to stop it.
@@ -169,6 +178,8 @@ class Conversation:
         # A suggestion for the next prompt would send the whole conversation to the model once more.
         meta: dict[str, Any] = {"claudeCode": {"options": {**options, "promptSuggestions": False}}}
         meta["claudeCode"]["emitRawSDKMessages"] = [{"type": "system", "subtype": "api_retry"}]
+        if is_share and usd_max is not None:
+            meta["systemPrompt"] = {"append": SHARE_NOTE}
         servers: list[Any] = []
         if tools:
             servers.append(McpServerStdio(name=TOOL_SERVER, command=tools[0], args=list(tools[1:]), env=[]))
@@ -192,7 +203,9 @@ class Conversation:
         self._read_model(response)
 
     def _read_model(self, response: Any) -> None:
-        for option in getattr(response, "config_options", None) or ():
+        options = getattr(response, "config_options", None) or ()
+        self._effort_option = next((option for option in options if option.category == "thought_level"), None)
+        for option in options:
             if option.category == "model":
                 self._model_option = option
                 self.run.model = str(option.current_value)
@@ -205,9 +218,12 @@ class Conversation:
     @property
     def models(self) -> dict[str, tuple[str, str]]:
         """The display name and the description of each model that the open session offers, by id."""
-        groups = self._model_option.options if self._model_option else ()
-        items = (item for group in groups for item in getattr(group, "options", [group]))
-        return {item.value: (item.name, item.description or "") for item in items}
+        return {item.value: (item.name, item.description or "") for item in _items_of(self._model_option)}
+
+    @property
+    def efforts(self) -> tuple[str, ...]:
+        """The reasoning efforts that the open session offers for its current model."""
+        return tuple(item.value for item in _items_of(self._effort_option))
 
     @property
     def message(self) -> str:
@@ -215,11 +231,13 @@ class Conversation:
         return "".join(self._chunks).strip()
 
     async def configure(self) -> None:
-        """Select the model and permission mode. Raise `CannotStart` if the agent rejects either."""
+        """Select the model, its effort and the permission mode. Raise `CannotStart` if one is rejected."""
         program = self._program
         session_id = self.session_id
         if program.model and not program.model_is_in_command:
             await self._set_model(program.model)
+        if program.effort:
+            await self._set_effort(program.effort)
         if program.mode:
             request = self._connection.set_session_mode(session_id=session_id, mode_id=program.mode)
             await self._process.set_up(request, f"use the mode {program.mode!r}")
@@ -242,6 +260,19 @@ class Conversation:
         response = await self._process.set_up(request, f"use the model {model!r}", advice)
         self.run.model = model
         self._read_model(response)
+
+    async def _set_effort(self, effort: str) -> None:
+        if effort not in self.efforts:
+            offered = ", ".join(self.efforts)
+            advice = (
+                f"Set `effort` to one of: {offered}" if offered else "Remove `effort`, because it has none"
+            )
+            raise CannotStart(
+                f"{self._program.name} does not offer the effort {effort!r} for the model"
+                f" {self.model or 'in use'}. {advice}"
+            )
+        request = self._connection.set_config_option(self._effort_option.id, self.session_id, effort)
+        await self._process.set_up(request, f"use the effort {effort!r}")
 
     async def ask(self, prompt: str) -> Turn:
         """Send a prompt and wait for the turn to end.
@@ -432,3 +463,9 @@ class Conversation:
         """Show that Claude Code is retrying a request. Other extension notifications are ignored."""
         if method == "claude/sdkMessage":
             self._progress(agent_limits.RETRYING, None)
+
+
+def _items_of(option: Any) -> list[Any]:
+    """Return the values that a session's configuration option offers. They may be in groups."""
+    groups = getattr(option, "options", ())
+    return [item for group in groups for item in getattr(group, "options", [group])]

@@ -33,6 +33,7 @@ class Choice(msgspec.Struct, frozen=True):
     account: str
     model: str | None = None  # None is the program's default
     mode: str | None = None
+    effort: str | None = None  # of the model's reasoning
 
     @property
     def key(self) -> str:
@@ -40,7 +41,10 @@ class Choice(msgspec.Struct, frozen=True):
 
         It is a hash, because the id is stored and the configured command may contain secrets.
         """
-        return hashlib.sha256(msgspec.json.encode(self)).hexdigest()[:12]
+        settings = msgspec.structs.asdict(self)
+        if self.effort is None:  # as in the keys that are already stored
+            del settings["effort"]
+        return hashlib.sha256(msgspec.json.encode(settings)).hexdigest()[:12]
 
     @property
     def scopes(self) -> tuple[str, str]:
@@ -65,7 +69,11 @@ class Choice(msgspec.Struct, frozen=True):
         saved.account = self.account
 
     def __str__(self) -> str:
-        details = [self.model, self.account != self.name and f"account {self.account}"]
+        details = [
+            self.model,
+            self.effort and f"{self.effort} effort",
+            self.account != self.name and f"account {self.account}",
+        ]
         shown = ", ".join(detail for detail in details if detail)
         return f"{self.name} ({shown})" if shown else self.name
 
@@ -75,10 +83,10 @@ def choices_of(block: Agents, argv: Sequence[str] = ()) -> list[Choice]:
 
     `argv`, if given, replaces the block's command. A fallback with the same agent program inherits the
     block's model, mode and account unless it sets its own. A fallback with another program uses that
-    program's defaults.
+    program's defaults. An effort is inherited only with its model, because another may lack it.
     """
     name = Path(argv[0]).name if argv else _name_of(block.runs)
-    first = Choice(block.runs, name, block.account or name, block.model, block.mode)
+    first = Choice(block.runs, name, block.account or name, block.model, block.mode, block.effort)
     choices = [first]
     for entry in block.fallback:
         base = first
@@ -87,7 +95,8 @@ def choices_of(block: Agents, argv: Sequence[str] = ()) -> list[Choice]:
         account = entry.account or base.account
         model = entry.model or base.model
         mode = entry.mode or base.mode
-        choices.append(Choice(base.runs, base.name, account, model, mode))
+        effort = entry.effort or (base.effort if model == base.model else None)
+        choices.append(Choice(base.runs, base.name, account, model, mode, effort))
     return choices
 
 

@@ -53,6 +53,7 @@ class Program(Struct, frozen=True):
     labels_messages: bool = False  # see `AgentProgram.labels_messages`
     model: str | None = None
     model_is_in_command: bool = False
+    effort: str | None = None
     adapter_files: tuple[str, ...] = ()  # the adapter, and the Node.js that Tessera chose for it
     adapter_advice: str = ""  # follows a start-up error, if the adapter is not the one that Tessera installs
     settings: Settings = {}  # override the program's own for each session
@@ -98,7 +99,7 @@ def _numbers(version: str) -> list[int]:
 
 
 def program_for(choice: Choice, workspaces: Workspaces, say: Callable[[str], object]) -> Program:
-    """Return the agent program that `choice` names, configured with its mode and model.
+    """Return the agent program that `choice` names, configured with its mode, model and effort.
 
     Inside Tessera's sandbox, the program's built-in sandbox is turned off. Without Tessera's sandbox, the
     program is made to ask for permission before it acts.
@@ -122,6 +123,8 @@ def program_for(choice: Choice, workspaces: Workspaces, say: Callable[[str], obj
         is_read_only=is_read_only,
         model=choice.model,
         model_is_in_command=bool(flags),
+        effort=choice.effort,
+        env={**program.env, **(known.effort_environment(choice.effort) if known else {})},
     )
 
 

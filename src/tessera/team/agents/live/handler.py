@@ -225,7 +225,7 @@ class LiveTask:
     ) -> None:
         self._ending = ending
         self._saved = saved
-        self._mailbox = Mailbox(context, saved)
+        self._mailbox = Mailbox(context, saved, session.worktree)
         self._session = session
         self._context = context
         self._settings = settings

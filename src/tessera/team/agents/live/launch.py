@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import glob
 import json
 import os
 import shlex
@@ -64,6 +65,8 @@ class LaunchOptions:
     mode: str | None
     model: str | None
     is_sandboxed: bool  # in Tessera's sandbox, where nothing needs permission
+    attachments: Path  # the directory with the files of the current task
+    effort: str | None = None
 
 
 def _claude(options: LaunchOptions) -> Command:
@@ -78,7 +81,7 @@ def _claude(options: LaunchOptions) -> Command:
         python = [sys.executable, "-P", "-m", claude_hook.__name__]
         mode = options.mode or "default"
     allowed = ["all"] if options.is_sandboxed and mode != "plan" else options.allow
-    hook = [*python, str(options.worktree), *allowed]
+    hook = [*python, str(options.worktree), *allowed, f"read {glob.escape(str(options.attachments))}/*"]
     status_line = shlex.quote(str(options.output / STATUS_LINE))
     settings: dict[str, Any] = {
         "hooks": {"PermissionRequest": [{"hooks": [{"type": "command", "command": shlex.join(hook)}]}]},
@@ -101,7 +104,8 @@ def _claude(options: LaunchOptions) -> Command:
         "--append-system-prompt",
         GREETING,
         *CLAUDE.model_arguments(options.model),
-    ], {}
+        *(("--effort", options.effort) if options.effort else ()),
+    ], CLAUDE.effort_environment(options.effort)
 
 
 def _codex(options: LaunchOptions) -> Command:
@@ -129,6 +133,7 @@ def _codex(options: LaunchOptions) -> Command:
         "--config",
         f"mcp_servers.{TOOL_SERVER}={{{fields}}}",
         *CODEX.model_arguments(options.model),
+        *(("--config", f"model_reasoning_effort={json.dumps(options.effort)}") if options.effort else ()),
         *permissions,
         f"{GREETING} For now, only say that you are ready.",
     ], {}
@@ -168,6 +173,8 @@ def _opencode(options: LaunchOptions) -> Command:
         forms = ("{}", "{}/*", "*/{}", "*/{}/*")
         protected = [form.format(name) for name in sorted(PROTECTED) for form in forms]
         settings["permission"][_OPENCODE_EDITS] = dict.fromkeys(protected, "ask")
+    if not options.is_sandboxed:
+        settings["permission"]["external_directory *"] = {f"{options.attachments}/*": "allow"}
     server = {"type": "local", "command": options.tools}
     settings.setdefault("mcp", {})[TOOL_SERVER] = server
     agent = ("--agent", options.mode) if options.mode else ()

@@ -115,6 +115,8 @@ class LiveSession:
             mode=mode,
             model=spec.agents.model,
             is_sandboxed=is_sandboxed,
+            attachments=self.worktree.agent.attachments.resolve(),
+            effort=spec.agents.effort,
         )
         self._inbox: Inbox | RelayClient | None = None
         self._run = ExitStack()  # what is held while the program runs
