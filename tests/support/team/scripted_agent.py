@@ -119,7 +119,12 @@ def config_options(model: str) -> dict[str, Any]:
     """Return the session's configuration options, which list the available models."""
     values = [{"value": name, "name": name} for name in MODELS]
     option = {"id": "model", "name": "Model", "category": "model", "type": "select", "options": values}
-    return {"configOptions": [{**option, "currentValue": model}] if MODELS else []}
+    options = [{**option, "currentValue": model}] if MODELS else []
+    if model == "scripted":  # the others have no efforts
+        efforts = [{"value": name, "name": name} for name in ("low", "high")]
+        effort = {"id": "effort", "name": "Effort", "category": "thought_level", "type": "select"}
+        options.append({**effort, "options": efforts, "currentValue": "high"})
+    return {"configOptions": options}
 
 
 def has_changes() -> bool:
@@ -256,6 +261,9 @@ def main() -> None:
             send(id=number, result={"sessionId": session, **config_options(model)})
         elif method == "session/resume" and not (SESSIONS / params["sessionId"]).exists():
             send(id=number, error={"code": -32002, "message": "This session has no messages"})
+        elif method == "session/set_config_option" and params["configId"] == "effort":
+            os.environ["SCRIPTED_EFFORT"] = params["value"]
+            send(id=number, result=config_options(model))
         elif method == "session/set_config_option" and params["value"] not in MODELS:
             send(id=number, error={"code": -32602, "message": "Invalid params"})
         elif method in ("session/resume", "session/set_config_option"):

@@ -53,13 +53,14 @@ def set_up(home: Home, program: str, how: str) -> None:
 def test_files_efforts_and_shares(program: str, how: str) -> None:
     with closing(Model(say("Understood."))) as model, closing(Home(model)) as home:
         set_up(home, program, how)
-        seen = []
+        seen = {}
 
         def script() -> Steps:
             prompt = "\n".join(model.turns[-1].prompts)
-            if found := re.search(r"- /home/ann/app\.log: (\S+)", prompt):
-                seen.append((yield read(program, found[1])))
-            if review := re.findall(r'\{"review": "([^"]+)"', prompt):
+            review = re.findall(r'\{"review": "([^"]+)"', prompt)
+            found = re.search(r"- /home/ann/app\.log: (\S+)", prompt)
+            seen["reviewer" if review else "author"] = (yield read(program, found[1])) if found else prompt
+            if review:
                 yield Say(json.dumps({"review": review[-1], "decision": "approve", "comment": "Good."}))
             elif found:
                 yield shell(program, "echo fixed > fixed.txt") if program == "codex" else edit(program)
@@ -80,13 +81,13 @@ def test_files_efforts_and_shares(program: str, how: str) -> None:
             store.enqueue(queue="tasks", kind="code", brief=brief, task_id="t")
             attachments.send(store, "t", [file])
             home.start("tessera", "up")
-            readers = 1 if how == "live" else 2
             try:
-                until(lambda: len(seen) >= readers, "the file to be read")
+                until(lambda: (home.project / "fixed.txt").exists(), "the change to land")
             except AssertionError:
                 pytest.fail(f"{seen} {store.questions('t')} {(home.path / 'log').read_text()}")
 
-            assert all("the disk was full" in text for text in seen)
+            assert "the disk was full" in seen["author"]
+            assert how == "live" or "the disk was full" in seen["reviewer"]
             assert [each for each in store.questions("t").questions if each.purpose == "permission"] == []
 
         requests = [json.dumps(request.document) for request in model.turns]

@@ -51,7 +51,7 @@ from tessera.repository.git.provenance import automatic_merge_message
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import TaskBranch
-from tessera.team.agents.committing import ignored_files, path_locks
+from tessera.team.agents.committing import attached_copies, ignored_files, path_locks
 from tessera.team.agents.committing.commit_hooks import CommitHooks, Rejected, RunCommand
 from tessera.worker import Context, Failed
 from tessera.worker.outcomes import HandOn
@@ -337,6 +337,7 @@ def _commit_work(
     own_commits = ["--ignore-missing", "HEAD", "--not", task_branch.base, *saved.other_bases]
     own_commits += merged_bases.tips(repository)
     _reject_copied_files(worktree, own_commits)
+    _reject_attachments(worktree, own_commits, task_branch.base)
     _reject_large_files(worktree, own_commits, task_branch.base, repository.landing.max_file_mb)
     final = hooks.run(message, subjects)
     if is_squashed or final != message or (hooks.has_any() and worktree.staged_files()):
@@ -447,6 +448,14 @@ def _reject_copied_files(worktree: Worktree, revisions: list[str]) -> None:
                 "the change adds files that may contain secrets, which Tessera copied from the user's"
                 f" checkout: {_listed(added)}. Take them out of the change with `git rm --cached`"
             )
+
+
+def _reject_attachments(worktree: Worktree, revisions: list[str], base: str) -> None:
+    if copies := attached_copies.among_commits(worktree, revisions, base):
+        raise Rejected(
+            f"the change adds copies of attached files, which are never committed: {_listed(copies)}. Delete"
+            " them. If a test needs such data, write a small example of your own"
+        )
 
 
 def _reject_large_files(worktree: Worktree, revisions: list[str], base: str, limit_mb: float) -> None:
