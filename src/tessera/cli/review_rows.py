@@ -44,6 +44,7 @@ def introduction(review: Review, whole: WholeDiff, shown: WholeDiff) -> Iterator
         (review.description not in ("", review.title) and "The task:", review.description, "bold"),
         (review.earlier_comments and "Earlier comments:", "\n\n".join(review.earlier_comments), "bold"),
         (review.summary and "The author's summary:", review.summary, "bold"),
+        *((f"{heading}:", output, "bold") for heading, output in review.proof_outputs.items()),
     ):
         if heading:
             yield from (Row(()), *_text(heading, style), *_text(text, indent="  | "))

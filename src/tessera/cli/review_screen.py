@@ -26,6 +26,7 @@ from tessera.library import Tessera
 
 KEY_SECONDS: Final = 0.25  # the longest time until a resize is noticed
 _DECISIONS: Final[dict[str, Decision]] = {"a": APPROVE, "r": REQUEST_CHANGES, "x": REJECT}
+_ASK_FOR_COMMENT: Final = "Comment on the whole change: "
 _CURSOR: Final = "> "
 
 
@@ -184,11 +185,14 @@ class ReviewScreen:
         if decision == APPROVE:
             self.pending.whole.require_no_gap(self.pending.task_id)
         click.echo(f"{display.one_line(review.title)}, commit {review.short_commit}. Ctrl-C goes back.")
-        comment = "" if decision == APPROVE else _input("Comment on the whole change: ")
+        comment = "" if decision == APPROVE else _input(_ASK_FOR_COMMENT)
         if decision != REQUEST_CHANGES:
             action = "Approve" if decision == APPROVE else "Reject, which ends the task"
-            unsent = " The agent will not see your line comments." if drafts else ""
-            if _input(f"{action}?{unsent} [y/N] ").lower() not in ("y", "yes"):
+            unsent = " Your line comments are kept, but the agent will not see them." if drafts else ""
+            choices = "y/N, or c to add a comment" if decision == APPROVE else "y/N"
+            while (reply := _input(f"{action}?{unsent} [{choices}] ").lower()) == "c":
+                comment = _input(_ASK_FOR_COMMENT)
+            if reply not in ("y", "yes"):
                 return ""
         return (
             render.view(self.pending.decide(self._store, Verdict(decision, comment, drafts))).plain().strip()

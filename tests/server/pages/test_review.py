@@ -10,6 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 import tessera
+from tessera.changes.evidence import ProofRun
 from tessera.changes.reviews import diffs
 from tessera.changes.reviews.verdicts import Revision
 from tessera.cli.main import main
@@ -65,6 +66,24 @@ def test_json_has_the_stored_part_of_truncated_changes(service: RunningService, 
     changes = json.loads(shown.stdout)["changes"]
     assert (changes["since"], changes["is_truncated"]) == (revision.since, True)
     assert [file["path"] for file in changes["files"]] == ["src/parser.py"]
+
+
+def test_the_page_shows_the_evidence_and_keeps_the_comments_of_an_approval(
+    service: RunningService, queue: str, ui_client: Callable[..., UiClient]
+) -> None:
+    proof = ProofRun("make repro", fails_without=True, output_with="all good", output_without="<b>KeyError")
+    with tessera.open(str(service.store)) as store:
+        question_id = park_for_review(store, queue, f"{queue}-task", evidence="It is shown", proof=proof)
+    path = f"/work/reviews/{question_id}"
+    ui = ui_client(service.key(name="approver"))
+    page = ui.get(path)
+
+    assert all(text in page.text for text in ("It is shown", "make repro", "all good", "<b>KeyError"))
+    (form,) = (each for each in ui.http.get(path).text.split("<form") if 'value="approve"' in each)
+    assert 'name="comment"' in form.partition("</form>")[0]
+    ui.send(path, path, decision="approve", comment="Until May.", **{"at.0.12": "Odd."})
+
+    assert all(text in ui.get(path).text for text in ("approver approved", "Until May.", "Odd."))
 
 
 def test_a_person_comments_on_lines_and_decides_once(

@@ -11,6 +11,7 @@ from typing import Any, Final, Literal
 
 from msgspec import Struct, to_builtins
 
+from tessera.changes.evidence import ProofRun
 from tessera.changes.reviews import diffs
 from tessera.changes.reviews.display import one_line
 from tessera.core.documents import lenient
@@ -70,6 +71,12 @@ class Verdict(Struct, frozen=True):
     def has_reasons(self) -> bool:
         """True if the verdict has an overall comment or at least one line comment."""
         return bool(self.comment.strip() or self.comments)
+
+    @property
+    def reasons(self) -> str:
+        """The overall comment and then each line comment, on lines of their own."""
+        lines = (f"{comment.place}: {comment.text.strip()}" for comment in self.comments)
+        return "\n".join(filter(None, [self.comment.strip(), *lines]))
 
     def validate(self, diff: diffs.Diff, changes: diffs.Diff | None = None) -> None:
         """Check this verdict against the reviewed `diff`, and the `changes` since an earlier review.
@@ -138,10 +145,11 @@ class AwaitsPerson(Struct, frozen=True, tag="awaits-person"):
     """A person has been asked, and the merge worker has not yet acted on their answer."""
 
 
-class Approved(Struct, frozen=True, tag="approved"):
+class Approved(Struct, frozen=True, tag="approved", omit_defaults=True):
     """The commit may land."""
 
     approvers: tuple[str, ...]  # first an agent, then a person
+    comment: str = ""  # the person's, with those on lines; their answer has all of a long one
 
 
 ReviewPhase = AwaitsAgent | AwaitsCheck | AwaitsPerson | Approved
@@ -175,17 +183,25 @@ class Review(Struct, frozen=True, omit_defaults=True):
     phase: ReviewPhase = AwaitsAgent()
     person: Person = Person.NOT_ASKED
     description: str = ""  # of the task
-    earlier_comments: tuple[str, ...] = ()  # why each earlier round was sent back, oldest first
+    earlier_comments: tuple[str, ...] = ()  # why each earlier round was sent back, with the reply
     revision: Revision | None = None
     author: str = ""  # the agent, with its model
     check: str = ""  # what it has shown, if it ran before a person was asked
     attempt: str = ""  # such as "1 of 2", if only one of several attempts may land
     merged_bases: tuple[str, ...] = ()  # commits of the target's base, whose changes the diff omits
+    evidence: str = ""  # what shows that the change works, on one line
+    proof: ProofRun | None = None
+    compared: str = ""  # what git shows about this round, such as that no file has changed
 
     @property
     def approvers(self) -> tuple[str, ...]:
         """Who has approved the commit. Empty until it may land."""
         return self.phase.approvers if isinstance(self.phase, Approved) else ()
+
+    @property
+    def approval_comment(self) -> str:
+        """What the person who approved the commit has written with their approval."""
+        return self.phase.comment if isinstance(self.phase, Approved) else ""
 
     @property
     def failures(self) -> int:
@@ -209,9 +225,22 @@ class Review(Struct, frozen=True, omit_defaults=True):
             "Attempt": self.attempt and f"{self.attempt}. Approving it drops the others.",
             "Author": self.author,
             "Check": self.check,
+            "Evidence": self.evidence,
+            "Proof": f"`{self.proof.command}`" if self.proof else "",
+            "Git shows": self.compared,
             "Reviewer": f"{self.reviewer} {self.verdict.verb}" if self.verdict else "",
         }
         return {label: one_line(text) for label, text in facts.items() if text}
+
+    @property
+    def proof_outputs(self) -> dict[str, str]:
+        """What the proof command has printed, by a heading for each of its runs."""
+        proof = self.proof
+        if proof is None:
+            return {}
+        without = {"The proof fails without the change": proof.output_without} if proof.fails_without else {}
+        outputs = without | {"The proof passes with the change": proof.output_with}
+        return {heading: output.strip("\n") or "(no output)" for heading, output in outputs.items()}
 
     @property
     def why_person(self) -> str:

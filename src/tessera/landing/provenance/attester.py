@@ -285,12 +285,14 @@ def _receipt(store: Tessera, task_id: str) -> Receipt | None:
 
 
 def _approvals(candidate: Candidate, landed: Landed) -> tuple[Approval, ...]:
-    reviewers = () if landed.left_out else candidate.approvers()
+    review = None if landed.left_out else candidate.saved_review()
     earlier = candidate.reply.approved if candidate.reply else None
-    return (
-        *(Approval(name, "tessera", earlier or candidate.work.commit) for name in reviewers),
-        *(Approval(name, "forge", landed.head) for name in landed.approvers),
-    )
+    commit = earlier or candidate.work.commit
+    own = [Approval(name, "tessera", commit) for name in (review.approvers if review else ())]
+    if review and review.approval_comment:
+        comment = transcript.current().redact(review.approval_comment)
+        own[-1] = Approval(own[-1].by, "tessera", commit, comment)
+    return (*own, *(Approval(name, "forge", landed.head) for name in landed.approvers))
 
 
 class _Commit(NamedTuple):

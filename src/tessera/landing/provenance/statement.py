@@ -85,6 +85,7 @@ class Approval(_Part, frozen=True):
     by: str
     via: Literal["tessera", "forge"]
     commit: str | None = None
+    comment: str = ""  # a person's
 
 
 class Predicate(_Part, frozen=True):

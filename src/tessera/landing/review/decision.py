@@ -25,6 +25,7 @@ class Situation(Struct, frozen=True):
     causes: tuple[str, ...]  # of the earlier rounds
     may_ask: bool  # the check has passed, or runs on the forge
     approved_by: str | None  # the person who has approved this commit and diff
+    approval_comment: str = ""
 
 
 class Next(Enum):
@@ -64,7 +65,8 @@ def _after_objection(review: Review, situation: Situation) -> tuple[Review, Next
 
 def _by_person(review: Review, situation: Situation, agents: tuple[str, ...]) -> tuple[Review, Next]:
     if situation.approved_by is not None:
-        return replace(review, phase=Approved((*agents, situation.approved_by))), Next.APPROVE
+        approved = Approved((*agents, situation.approved_by), situation.approval_comment)
+        return replace(review, phase=approved), Next.APPROVE
     if not situation.may_ask:
         return replace(review, phase=AwaitsCheck()), Next.CHECK
     person = review.person

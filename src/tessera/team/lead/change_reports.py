@@ -94,6 +94,8 @@ def of_landing(found: StoredChange, landed: Landed, verdict: Verdict) -> Iterato
         yield f"Approved by {' and '.join(review.approvers)}."
     else:
         yield f"Not reviewed. {saved.why_unreviewed}".strip()
+    if review and review.approval_comment:
+        yield f"The user's comment on their approval:\n{quote(review.approval_comment)}"
     if review and review.verdict and review.verdict.has_reasons:
         comments = (f"{remark.place}: {remark.text}" for remark in review.verdict.comments)
         remarks = " ".join([review.verdict.comment, *comments])

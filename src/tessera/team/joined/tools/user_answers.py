@@ -55,7 +55,7 @@ MESSAGE_WIDTH_MIN: Final = 50
 _COMMENT: Final = {
     "type": "string",
     "title": "Comment",
-    "description": "Required for request-changes.",
+    "description": "Required for request-changes, and kept with any verdict.",
     "maxLength": COMMENT_CHARS_MAX,
 }
 
@@ -239,6 +239,9 @@ def _review_lines(review: Review, width: int) -> Iterator[str]:
     yield from filter(None, (diff.truncation, display.one_line(review.why_person)))
     if review.includes:
         yield "The diff includes unlanded work of other tasks."
+    for heading, output in review.proof_outputs.items():
+        yield f"{heading}:"
+        yield textwrap.indent(output, "  | ", lambda _: True)
     for file in diff.files:
         yield display.one_line(", ".join([f"=== {file.path}", *file.remarks]))
         yield from file.patch.split("\n")[:-1]
