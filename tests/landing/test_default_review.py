@@ -47,6 +47,15 @@ def test_another_program_reviews_unless_it_cannot(team, other, reviewer):
 
 
 @pytest.mark.costly
+def test_a_reviewed_change_to_comments_needs_no_question(team, project):
+    project.commit("a.py", "A = 1")
+    team.set_up(program(team, "author", f"exec {AGENT}"), review=ON, landing={"gates": True})
+    lead = team.lead()
+
+    assert "It has landed" in lead.result(lead.change("sh echo '# MIT licence' >> a.py", "verdict approve"))
+
+
+@pytest.mark.costly
 def test_a_team_of_many_programs_lands_changes(team):
     team.set_up(*(program(team, name, f"exec {AGENT}") for name in ("author", *"abcde")), review=ON)
 

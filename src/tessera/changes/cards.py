@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from tessera.access.grants import Caller
 from tessera.changes import reading, stored
 from tessera.changes.change import Ending, Phase
+from tessera.changes.evidence import Evidence
 from tessera.changes.loading import Loaded, Loader, Position, Positions, by_serial
 from tessera.changes.lookups import phase_at
 from tessera.changes.models import Round
@@ -211,6 +212,7 @@ class Landing(Struct, frozen=True):
     pull_request: stored.Record | None
     why: str = ""
     is_refused: bool = False
+    evidence: Evidence | None = None
     approvers: tuple[str, ...] = ()
 
 
@@ -411,7 +413,7 @@ def _landing(number: int, saved: stored.Checkpoint, why: str) -> Landing:
         tested = saved.advance.tested
         checks = (stored.Checked(saved.advance.check, saved.advance.tip, tested.result, tested=tested),)
     record = saved.pull_request.record if saved.pull_request else None
-    return Landing(number + 1, saved.review, checks, record, why)
+    return Landing(number + 1, saved.review, checks, record, why, evidence=saved.evidence)
 
 
 def _current_landing(part: Loaded, saved: stored.Checkpoint, why: str | None) -> Landing:

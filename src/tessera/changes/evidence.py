@@ -33,6 +33,11 @@ class Without(StrEnum):
     PASSES = "passes"
     NOT_RUN = "not-run"
 
+    @property
+    def label(self) -> str:
+        """What is said about one such test, as in "fails without it"."""
+        return _PREDICATES[self][0].partition(",")[0]
+
 
 class Origin(StrEnum):
     """What a change has done to a test."""

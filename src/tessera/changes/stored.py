@@ -14,6 +14,7 @@ from typing import Any, Final, get_args
 import msgspec
 from msgspec import Struct, field
 
+from tessera.changes.evidence import Evidence, ProofRun, Tests
 from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, AwaitsAgent, Review, review_in
 
 BRANCH_PREFIX: Final = "tessera-pr/"
@@ -201,6 +202,13 @@ class Checkpoint(Struct, frozen=True):
     advance: Advance | None = None
     lands_after: str = ""  # the title of a branch with the same files, for which the change has waited
     why_unreviewed: str = ""  # why the change has no reviewer agent
+    tests: tuple[Tests, ...] | None = None
+    proof: ProofRun | None = None
+
+    @property
+    def evidence(self) -> Evidence | None:
+        """What shows that this round's work does its job, once its tests or its proof have run."""
+        return None if self.tests is None and self.proof is None else Evidence(self.tests, self.proof)
 
     @property
     def review(self) -> Review | None:

@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 import tessera
-from tessera.changes import problems
+from tessera.changes import evidence, problems
 from tessera.changes.events import Accepted, Merged
 from tessera.changes.stored import Awaited, Excerpt, Landed, Publication, Record
 from tessera.cli.main import main
@@ -106,6 +106,23 @@ def test_a_landing_that_is_worth_reading(
     assert "Worth reading" in columns(ui, queue)["landed"][0]
     page = ui.get(f"{ADD}/{task_id}").text
     assert all(text in page for text in (excerpt.reason, excerpt.place, *excerpt.lines.splitlines()))
+
+
+def test_a_landed_change_shows_its_evidence(service, store, queue, ui_client):
+    workers = SampleTeam(store, queue)
+    ui = ui_client(service.admin, "/admin")
+    tests = (evidence.Tests(evidence.Without.FAILS, evidence.Origin.NEW, 2, ("test_<b>",)),)
+    known = evidence.Evidence(tests, evidence.ProofRun("./repro", True, "fine", "it <i>crashes"))
+    task_id = workers.start(workers.add("Fix it"))
+    landing = workers.finish(task_id, tests=known.tests, proof=known.proof)
+    workers.report(
+        landing, Merged(Landed("abc", "main", "b", evidence=known.line, remarks=("It dropped x.",)))
+    )
+
+    assert "2 new tests fail without it" in columns(ui, queue)["landed"][0]
+    page = ui.get(f"{ADD}/{task_id}").text
+    for text in (known.line, "test_<b>", "./repro", "it <i>crashes", "It dropped x."):
+        assert text in page
 
 
 def test_a_card_shows_its_issue_its_branch_and_what_it_waits_for(

@@ -115,7 +115,9 @@ def test_a_file_outside_the_checkout_needs_the_user_once_for_each_call(team, pro
     team.set_up()
     lead = team.lead()
 
-    response = lead.call("delegate", text=f"Compare the page with {mock}\nsay Looking\nthink", worktree="read")
+    response = lead.call(
+        "delegate", text=f"Compare the page with {mock}\nsay Looking\nthink", worktree="read"
+    )
     task_id = re.search(r"as (\S+)\.", response)[1]
     until((team.sessions / "thinking").exists)
     message = {"task_id": task_id, "text": f"Here\nshow cat {COPIES}/mock.png", "files": [str(mock)]}

@@ -77,3 +77,17 @@ def test_what_only_ci_runs_is_shown_at_set_up_and_once_in_a_job(team, project):
     assert "> test -e" not in first
     assert "It passed the check" in second
     assert "all-features" not in second
+
+
+def test_the_lead_hears_the_evidence_of_each_change_and_the_skipped_tests_once(team, project):
+    project.commit("test_files.py", TESTS + "    def test_later(self): self.skipTest('no samples')\n")
+    team.set_up(landing={"check": UNITTEST})
+    lead = team.lead()
+    test = "    def test_fix(self): open('fix').close()"
+
+    first = lead.result(lead.change("write fix text", f'sh echo "{test}" >> test_files.py'))
+    second = lead.result(lead.change("write other text"))
+
+    assert "Evidence: 1 new test fails without it, and passes with it." in first
+    assert "Evidence: No test shows this change." in second
+    assert ("Skipped 1 test" in first, "Skipped 1 test" in second) == (True, False)

@@ -123,8 +123,8 @@ def judge(check: BranchCheck, merged: str, result: CheckResult) -> bool:
     return _save_verdict(candidate, verdict) or is_outdated
 
 
-def judge_batch(check: BranchCheck, tips: Mapping[Candidate, str], result: CheckResult) -> list[Candidate]:
-    """Save the verdicts and the evidence of a batch. Return the branches whose commits need new messages.
+def judge_batch(check: BranchCheck, tips: Mapping[Candidate, str], result: CheckResult) -> bool:
+    """Save the verdicts and the evidence of a batch. Return True if a commit needs a new message.
 
     `tips` has the commit after each branch. Raise `MustSplit` if the branches have to be checked alone.
     """
@@ -134,16 +134,15 @@ def judge_batch(check: BranchCheck, tips: Mapping[Candidate, str], result: Check
     runs = TreeRuns(check, result)
     if repository.landing.gates and not Experiments(gates, check.base, checked, result, runs).is_harmless():
         raise MustSplit
-    outdated = []
+    is_outdated = False
     for (candidate, after), before in zip(tips.items(), [check.base, *earlier], strict=True):
         span = evidence.Span(check, gates, before, after, result)
         tests = span.tests_in_batch(checked)
         if tests is None:
             raise MustSplit
-        is_outdated = span.save(candidate, tests)
-        if _save_verdict(candidate, findings.Verdict()) or is_outdated:
-            outdated.append(candidate)
-    return outdated
+        is_outdated |= span.save(candidate, tests)
+        is_outdated |= _save_verdict(candidate, findings.Verdict())
+    return is_outdated
 
 
 def _experiment(

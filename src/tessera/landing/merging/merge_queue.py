@@ -44,7 +44,7 @@ from tessera.landing.merging.approvals import hold_for_approval, hold_git_progra
 from tessera.landing.merging.branch_check import BranchCheck
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Base, Destination, TargetWatch
-from tessera.landing.merging.merge_commits import History
+from tessera.landing.merging.merge_commits import History, message_of
 from tessera.landing.merging.pipeline import Hold, Stage
 from tessera.landing.merging.schedule import Action, Schedule
 from tessera.landing.merging.ticks import Ticks
@@ -116,7 +116,7 @@ class MergeQueue:
         self._results: dict[Candidate, Outcome | Exception | None] = {}  # None while waiting
         self._schedule = Schedule[CheckFailure]()
         self._retries: set[str | None] = {None}  # the times at which the user has asked to check again
-        self._merged: dict[tuple[str, str], str] = {}  # by the previous tip and the branch's commit
+        self._merged: dict[tuple[str, str, str], str] = {}  # by the previous tip, the commit and its message
         self._unticked: set[Candidate] = set()  # landed, but not yet ticked in their Markdown plan
         self._suspects: set[Candidate] = set()  # the gates must judge each of these alone
 
@@ -329,7 +329,8 @@ class MergeQueue:
         held = self._hold(candidate, ()) or hold_for_approval(self._repository, candidate, batch.base.commit)
         if held:
             return held
-        if (tip, work.commit) not in self._merged:
+        key = (tip, work.commit, message_of(candidate))
+        if key not in self._merged:
             # `_without_landed` has already searched the target branch.
             if tip != batch.base.tip and provenance.landed_as(git, work.commit, tip, *work.bases):
                 return tip
@@ -339,8 +340,8 @@ class MergeQueue:
             if not isinstance(added, str):
                 # It joins the line for conflict repairs now, before a later branch can overtake it.
                 return (self._hold(candidate, added.conflicts) if tip == batch.base.commit else None) or added
-            self._merged[tip, work.commit] = added
-        merged = self._merged[tip, work.commit]
+            self._merged[key] = added
+        merged = self._merged[key]
         changes_nothing = not (candidate.task.children or git.changed_files(tip, merged))
         if changes_nothing and not merged_bases.find(self._repository, candidate, tip):
             return Redundant()
@@ -381,16 +382,12 @@ class MergeQueue:
         group = list(batch.tips)
         with self._checking(group, batch.base) as check:
             if len(group) == 1:
-                reworded = group if gating.judge(check, batch.tip, result) else []
-            else:
-                try:
-                    reworded = gating.judge_batch(check, batch.tips, result)
-                except gating.MustSplit:
-                    self._suspects.update(group)
-                    return False
-        outdated = [each.work.commit for each in reworded]
-        self._merged = {key: commit for key, commit in self._merged.items() if key[1] not in outdated}
-        return not outdated
+                return not gating.judge(check, batch.tip, result)
+            try:
+                return not gating.judge_batch(check, batch.tips, result)
+            except gating.MustSplit:
+                self._suspects.update(group)
+                return False
 
     def _passes_last_stage(self, candidate: Candidate, batch: _Batch) -> bool:
         if candidate in self._unticked:

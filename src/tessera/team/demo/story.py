@@ -56,8 +56,10 @@ _EVENTS: Final = (
     (r"approved by .*: (.*)", "review", '"{0}" is approved'),
     (r"landed: (.*) \(\d+ files?.*", "landed", '"{0}"'),
 )
-# A change in a wake: its title, its commit and its check.
-_RESULT: Final = re.compile(r"\| (.*) \| done by .*\n(?:>.*\n)*It has .* commit (\w{7}).*\n.*\nIt (.*`)")
+# A change in a wake: its title, its commit and its evidence.
+_RESULT: Final = re.compile(
+    r"\| (.*) \| done by .*\n(?:>.*\n)*It has .* commit (\w{7}).*\n.*\nIt passed .*\nEvidence: (.*?)\."
+)
 # Relative to the repository, because a socket's path must be short.
 WAKE_HOME: Final = "../state/run"
 _INBOX: Final = "../state/lead.sock"
@@ -186,7 +188,7 @@ class Story(ExitStack):
         results = {title: rest for title, *rest in _RESULT.findall(self._woken_with())}
         self._say("lead", "is woken with the results, and reports:")
         for title in self.task_ids:
-            outcome = "is commit {}, and {}".format(*results[title]) if title in results else "has not landed"
+            outcome = "is {}: {}".format(*results[title]) if title in results else "has not landed"
             self._say("", f'- "{title}" {outcome}')
         return results.keys() == self.task_ids.keys()
 

@@ -89,6 +89,7 @@ def of_landing(found: StoredChange, landed: Landed, verdict: Verdict) -> Iterato
     if landed.dependency_files and verdict.commit:
         yield f"It changes dependencies, in {json_text(landed.dependency_files)}. {NOT_INSTALLED}"
     yield from _of_check(saved.advance)
+    yield from _of_evidence(landed, saved)
     review = saved.review
     if review and review.approvers:
         yield f"Approved by {' and '.join(review.approvers)}."
@@ -117,14 +118,25 @@ def _of_check(advance: Advance | None) -> Iterator[str]:
         yield f"What the check does not show. Tell the user:\n{quote(gaps)}"
 
 
-def uncovered(store: Tessera, task_id: str) -> str:
-    """Return a note on what CI runs, but the check of a landed change has not, or ""."""
+def _of_evidence(landed: Landed, saved: Checkpoint) -> Iterator[str]:
+    if landed.evidence:
+        yield f"Evidence: {landed.evidence}. Tell the user."
+    if saved.proof:
+        yield f"Its proof:\n{quote(saved.proof.command)}"
+    if remarks := "\n".join(landed.remarks):
+        yield f"What git shows about its rounds. Tell the user:\n{quote(remarks)}"
+
+
+def of_whole_job(store: Tessera, task_id: str) -> list[str]:
+    """Return the notes on a landed change's check that are the same for the other changes of its job."""
     found = find_change(store, task_id)
     advance = _landing_of(found).advance if found and found.change.landed else None
-    commands = "\n".join(advance.tested.uncovered) if advance and advance.check else ""
-    return (
-        commands and f"CI also has these, which the check does not cover. Tell the user:\n{quote(commands)}"
-    )
+    if not (advance and advance.check):
+        return []
+    notes = [f"For every change of this job. Tell the user:\n{quote(gap)}" for gap in advance.tested.standing]
+    if commands := "\n".join(advance.tested.uncovered):
+        notes.append(f"CI also has these, which the check does not cover. Tell the user:\n{quote(commands)}")
+    return notes
 
 
 def whereabouts(landed: Landed, verdict: Verdict) -> str:

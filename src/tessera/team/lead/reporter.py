@@ -153,12 +153,13 @@ class Reporter:
             text = self._describe(task, is_listed=True)
             if reasons.get(stalls.stall_of(task.task_id)) == stalls.NOT_STARTED:
                 text += f"\nIt {stalls.NOT_STARTED}."
-            note = self._job_note(task, notes)
+            new_notes = self._job_notes(task, notes)
+            note = "".join(new_notes.values())
             room -= len((text + note).encode())
             if room < 0 and shown:
                 break
             shown[task.task_id] = text + note
-            notes.add(_subject_of(task, note))
+            notes.update(new_notes)
         others = [task for task in tasks.values() if task.task_id not in shown]
         if any(any(urgency(task)) for task in others):
             closing = f"{len(others)} more: call status{'' if is_wake else ' again'}."
@@ -183,9 +184,9 @@ class Reporter:
                 text = self._describe(foreign, first)
                 return f"{text}\nIt belongs to {foreign.sender}. Leave its questions to that lead."
         sent = self._list.tasks[task.task_id]
-        note = self._job_note(sent, set())
-        text = takeover_line + self._describe(sent, first) + note
-        self._mark_shown(self._shown([sent], held, {_subject_of(sent, note)}))
+        notes = self._job_notes(sent, set())
+        text = takeover_line + self._describe(sent, first) + "".join(notes.values())
+        self._mark_shown(self._shown([sent], held, set(notes)))
         return text if sent.state in ENDED_STATES else f"{text}\n{self.how_to_wait()}"
 
     def _describe(self, task: SentTask, first: int = 0, *, is_listed: bool = False) -> str:
@@ -196,16 +197,16 @@ class Reporter:
             return f"{task.task_id} | {task.title} | has been removed from the store"
         return "\n".join(filter(None, [text, stall]))
 
-    def _job_note(self, task: SentTask, pending: set[str]) -> str:
-        """Return a line about a task's whole job, unless the agent has seen it or it is among `pending`."""
+    def _job_notes(self, task: SentTask, pending: set[str]) -> dict[str, str]:
+        """Return the notes about a task's whole job by subject, unless they were seen or are `pending`."""
         if task.state != "done":
-            return ""
+            return {}
         try:
-            text = change_reports.uncovered(self._session.store(), task.task_id)
+            texts = change_reports.of_whole_job(self._session.store(), task.task_id)
         except NotFound:
-            return ""
-        note = text and f"\n{text}"
-        return "" if _subject_of(task, note) in self._seen | pending else note
+            return {}
+        notes = {f"{task.labels.get(ORIGIN)}:{text}": f"\n{text}" for text in texts}
+        return {subject: note for subject, note in notes.items() if subject not in self._seen | pending}
 
     def _shown(self, tasks: list[SentTask], held: Held, notes: set[str]) -> Shown:
         subjects = {each for task in tasks for each in _subjects(task)}
@@ -241,10 +242,6 @@ class Reporter:
         )
         quiet = self._seen | attempts.without_news(self._list)
         return {subject: reason for subject, reason in reasons.items() if subject not in quiet}
-
-
-def _subject_of(task: SentTask, note: str) -> str:
-    return f"{task.labels.get(ORIGIN)}:{note}"
 
 
 def _subjects(task: SentTask) -> list[str]:
