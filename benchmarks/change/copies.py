@@ -39,12 +39,17 @@ class Timing(NamedTuple):
 
 
 class Copy:
-    """A clone of a repository's current branch, whose commands get their own home directory."""
+    """A clone of a repository's current branch, whose commands get their own home directory.
+
+    If `root` already has the clone, it is used as it is.
+    """
 
     def __init__(self, source: Path, root: Path, home: Path) -> None:
         self.root = root
         inherited = {name: value for name, value in os.environ.items() if _KEPT.fullmatch(name)}
         self.env = inherited | _IDENTITY | {"HOME": str(home)}
+        if (root / ".git").exists():
+            return
         root.mkdir(parents=True)
         self.run("git", "clone", "--quiet", "--no-hardlinks", str(source), ".")
         self.run("git", "remote", "remove", "origin")
@@ -52,7 +57,7 @@ class Copy:
     def add_program(self, name: str, script: str) -> None:
         """Put a shell script at the start of the commands' `PATH`."""
         directory = self.root.with_name(f"program-{name}")
-        directory.mkdir()
+        directory.mkdir(exist_ok=True)
         (directory / name).write_text(f"#!/bin/sh\n{script}\n")
         (directory / name).chmod(0o755)
         self.env["PATH"] = f"{directory}:{self.env['PATH']}"
@@ -104,15 +109,20 @@ def plain_setup(copy: Copy, workspace: config.Workspace) -> str:
     return " && ".join(config.Part(each.directory, " && ".join(each.setup)).text for each in tools)
 
 
-def by_hand(copy: Copy, settings: config.TeamConfig, file: str, edit: str, number: int) -> Timing:
-    """Change `file` in a new worktree, with the settings' own commands."""
-    worktree = copy.root.with_name(f"worktree-{number}")
+def environment_in(copy: Copy, settings: config.TeamConfig, worktree: Path) -> dict[str, str]:
+    """Return the variables with which the settings' commands run by hand in `worktree`."""
     caches = {
         f"TESSERA_CACHE_{name.upper().replace('-', '_')}": str(copy.root.with_name(f"cache-{name}"))
         for name in settings.workspace.caches
     }
-    env = copy.env | caches | {"TESSERA_WORKTREE": str(worktree), "number": str(number)}
-    env = environment.extended(env, settings.workspace.env)
+    env = copy.env | caches | {"TESSERA_WORKTREE": str(worktree)}
+    return environment.extended(env, settings.workspace.env)
+
+
+def by_hand(copy: Copy, settings: config.TeamConfig, file: str, edit: str, number: int) -> Timing:
+    """Change `file` in a new worktree, with the settings' own commands."""
+    worktree = copy.root.with_name(f"worktree-{number}")
+    env = environment_in(copy, settings, worktree) | {"number": str(number)}
 
     def run(*commands: str | None) -> None:
         for command in filter(None, commands):

@@ -105,7 +105,14 @@ def team(copy: Copy, settings: str, edit: str) -> Iterator[Lead]:
         f"number=$(sed -n 's/.*number=\\([0-9]*\\).*/\\1/p' | head -1); began=$({_NOW}); {edit};"
         f' echo "worked from $began to $({_NOW})"'
     )
-    block = f'name = "scripted"\ncount = 3\ncommand = {json.dumps(agent)}'
+    with team_of(copy, settings, agent, count=3) as lead:
+        yield lead
+
+
+@contextmanager
+def team_of(copy: Copy, settings: str, agent: str, *, count: int) -> Iterator[Lead]:
+    """Set up a team of `count` agents that are the shell command `agent`, and yield its lead."""
+    block = f'name = "scripted"\ncount = {count}\ncommand = {json.dumps(agent)}'
     (copy.root / config.FILE).write_text(settings.replace('command = "true"', block))
     copy.add_program("claude", "exit 1")  # the set-up needs a program that could lead, but never runs it
     try:
