@@ -36,6 +36,17 @@ def task_fields(
     return {"kind": text_tasks.DEFAULT_KIND, **fields}
 
 
+def with_proof(fields: dict[str, Any], command: str | None) -> dict[str, Any]:
+    """Return the request for a coding task with the proof `command`, if there is one."""
+    if command is None:
+        return fields
+    from tessera.changes import proofs  # few programs need it
+
+    if not isinstance(fields.get("brief"), dict):
+        raise InvalidRequest("proof: the task's input must be words or a dict")
+    return fields | {"brief": proofs.added_to(fields["brief"], command)}
+
+
 def _with_positional(queue: str, values: Sequence[Any], keywords: Mapping[str, Any]) -> dict[str, Any]:
     names = ("kind", "brief") if len(values) > 1 or "brief" in keywords else ("brief",)
     positional = {"queue": queue, **dict(zip(names, values, strict=False))}

@@ -30,7 +30,14 @@ from tessera.api.records import RecordMethods
 from tessera.api.results import QueueResults, ReceiptsAndLeases, results_of, with_values
 from tessera.api.schedules import ScheduleMethods
 from tessera.api.statistics import StatisticsMethods
-from tessera.api.task_arguments import CANCEL_REASON, batch_fields, task_fields, with_briefs, with_definition
+from tessera.api.task_arguments import (
+    CANCEL_REASON,
+    batch_fields,
+    task_fields,
+    with_briefs,
+    with_definition,
+    with_proof,
+)
 from tessera.api.triage import TriageMethods
 from tessera.api.typed_arguments import QueueSettings, TaskFields
 from tessera.core import limits
@@ -294,6 +301,7 @@ class Tessera(
         /,
         *values: Any,
         input: Any = None,
+        proof: str | None = None,
         **fields: Unpack[TaskFields],
     ) -> str:
         """Add a task to a queue.
@@ -306,6 +314,8 @@ class Tessera(
             spec: The queue's name, or the fields below as a dict. Keyword arguments override the dict.
             *values: After the queue's name: the input, or the kind and the input. The default kind is "task".
             input: The input by name. Words are stored as `{"do": words}`, and a command reads them as text.
+            proof: For a team's coding task: a shell command that must fail without its change, and pass with
+                it. Without a sandbox, the task fails before its agent starts.
             **fields: Any of the following.
                 queue: The name of an existing queue.
                 kind: The type of work. Workers choose tasks and handlers by kind.
@@ -357,7 +367,7 @@ class Tessera(
         """
         keywords = fields if input is None else {**fields, "input": input}
         try:
-            return self._call("enqueue", **task_fields(spec, values, keywords)).task_id
+            return self._call("enqueue", **with_proof(task_fields(spec, values, keywords), proof)).task_id
         except NotFound as error:
             raise with_definition(error) from None
 

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from tessera.changes.acceptance import REPORT
 from tessera.changes.assignments import Proof, assignment_in, with_assignment
 from tessera.core.errors import InvalidRequest
 
@@ -47,6 +48,8 @@ def checked(command: str) -> Proof:
 
 def added_to(brief: dict[str, Any], command: str) -> dict[str, Any]:
     """Return a coding task's input with a proof. Raise `InvalidRequest` if `command` is not valid."""
+    if brief.get(REPORT) is True:
+        raise InvalidRequest("proof: a report changes no files, so it cannot have one. Remove one of the two")
     return with_assignment(brief, replace(assignment_in(brief, ""), proof=checked(command)))
 
 

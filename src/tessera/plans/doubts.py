@@ -121,7 +121,7 @@ def _unclear_parts(item: Item, lookup: Lookup) -> Iterator[str]:
         yield f"{item.label} is marked {mark.strip()!r}. Write 'deferred' to skip it, or remove the mark."
     for text in settings.misplaced(item):
         if _is_setting(text, lookup):
-            yield f"'{text}' has no effect. {settings.WHERE}"
+            yield settings.describe_misplaced(text)
     groups = [ancestor for ancestor in ancestors(item) if ancestor.is_group]
     references = [reference for owner in (item, *groups) for reference in owner.after]
     for dependency in (match for reference in references for match in lookup.find(reference)):
@@ -137,4 +137,6 @@ def _is_setting(text: str, lookup: Lookup) -> bool:
     name, _, value = text.rstrip(").,;").partition("=")
     if name == "after":
         return any(map(lookup.find, value.split(",")))
+    if name == "proof":
+        return value.startswith(("`", '"', "'"))
     return value in get_args(EffectClass) if name == "effect" else ":" in value

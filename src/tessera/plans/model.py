@@ -46,6 +46,7 @@ class Item:
     is_group: bool = False  # only context and order, such as a phase; otherwise it runs after its parts
     alone: list[str] = field(default_factory=list)  # the resources that its task locks
     is_report: bool = False  # it asks only for an answer, not for changes
+    proof: str | None = None  # a command that must fail without its change, and pass with it
     effect_class: str | None = None
     box: int | None = None  # the column of the character inside its `[ ]`, if it has a checkbox
     record: Mapping[str, object] = field(default_factory=dict)  # its row or object in an export

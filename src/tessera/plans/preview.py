@@ -156,6 +156,7 @@ def _task_details(task: PlannedTask, status: Status, names: dict[str, str]) -> l
         f"priority {task.request['priority']}" if item.priority else "",
         *(f"alone={resource}" for resource in item.alone),
         "report=true" if item.is_report else "",
+        f"proof=`{item.proof}`" if item.proof else "",
         f"effect={item.effect_class}" if item.effect_class else "",
     ]
     return list(filter(None, details))

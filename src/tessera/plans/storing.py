@@ -19,6 +19,7 @@ from typing import Final
 from tessera.api.keys import is_admin
 from tessera.changes import steering
 from tessera.changes.acceptance import REPORT
+from tessera.changes.assignments import assignment_in
 from tessera.changes.change import Ending, Phase
 from tessera.changes.lookups import find_change
 from tessera.changes.names import JOIN_KIND
@@ -403,7 +404,8 @@ class _Changes:
             self._plan.warn(task.item, f"is already on the queue {old.queue}, and stays there")
             return Status.QUEUED
         if self._stored.is_past_first_run(old):  # its order and priority no longer matter
-            return self._refuse_change(task.item, stored_id) if _has_new_text(task, old) else Status.QUEUED
+            is_edited = _has_new_text(task, old) or _has_new_proof(task, old)
+            return self._refuse_change(task.item, stored_id) if is_edited else Status.QUEUED
         request = task.request
         source = identity.source_in(old.brief)
         has_new_rules = (
@@ -413,6 +415,7 @@ class _Changes:
             or request.get("recipient") not in (None, recipient_of(old.labels))
             or (source is not None and list(source.alone) != task.item.alone)
             or (source is not None and old.brief.get(REPORT, False) != task.item.is_report)
+            or _has_new_proof(task, old)
         )
         if not (has_new_rules or _has_new_text(task, old) or request["priority"] != old.priority):
             return Status.QUEUED
@@ -503,6 +506,10 @@ class _Changes:
         """Stop a change, unless its agent has finished since it was read."""
         is_working = self._store.code_change(task_id).change.phase is Phase.WORKING
         return is_working and steering.stop(self._store, task_id, ending, matching.REASONS[ending])
+
+
+def _has_new_proof(task: PlannedTask, old: TaskView) -> bool:
+    return assignment_in(task.request["brief"], "").proof != assignment_in(old.brief, "").proof
 
 
 def _has_new_text(task: PlannedTask, old: TaskView) -> bool:

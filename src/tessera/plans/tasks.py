@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
+from tessera.changes import proofs
 from tessera.changes.acceptance import REPORT
 from tessera.changes.names import JOIN_KIND
 from tessera.core import text_tasks
@@ -121,8 +122,17 @@ def _request(item: Item, source: identity.Source) -> dict[str, Any]:
     }
     if item.is_report:
         request["brief"][REPORT] = True
+    if item.proof is not None:
+        request["brief"] = _with_proof(request["brief"], item, item.proof)
     optional = {"alone": item.alone, "effect_class": item.effect_class}
     return request | {name: value for name, value in optional.items() if value}
+
+
+def _with_proof(brief: dict[str, Any], item: Item, command: str) -> dict[str, Any]:
+    try:
+        return proofs.added_to(brief, command)
+    except InvalidRequest as error:
+        raise InvalidRequest(f"{item.place}: {error.detail}") from None
 
 
 def _join_request(after: list[PlannedTask]) -> dict[str, Any]:

@@ -59,3 +59,11 @@ async def reviewed(context, split: str) -> list:
         await (await coder.run(script("Add b", "write b 1"))).land()
     except tessera.TaskFailed as error:
         return [landed, f"{error.state}: {error.error}"]
+
+
+@app.task
+async def proved(context) -> str | None:
+    work = await coder.run(
+        script("Add a, and b in a repair", "sh test -e a && touch b; touch a"), proof="true"
+    )
+    return await work.land()

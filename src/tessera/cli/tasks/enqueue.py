@@ -39,7 +39,7 @@ from tessera.core.task_addresses import RECIPIENT
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
-_ONLY_FOR_ONE_TASK: Final = ("brief", "task_id", "needs", "after", "unique_key")
+_ONLY_FOR_ONE_TASK: Final = ("brief", "task_id", "needs", "after", "unique_key", "proof")
 _EXAMPLE_WORDS: Final = "Summarise the Q3 report"
 _MEANT_AS_JSON: Final = r'\s*\{\s*["}]|@\S+\.json$'
 _EXAMPLE_JSON: Final = '{"text": "hello"}'
@@ -102,6 +102,11 @@ def _refuse_options(names: Collection[str], problem: str) -> None:
 )
 @click.option(
     "--to", "recipient", metavar="NAME", help="Only for this agent or program, such as codex-1 or claude."
+)
+@click.option(
+    "--proof",
+    metavar="COMMAND",
+    help="For a team's coding task: a shell command that must fail without the change, and pass with it.",
 )
 @click.option("--wait", is_flag=True, help="Wait for the answer, and print it.")
 @click.option("--timeout", type=options.SECONDS, metavar="SECONDS", help="The longest time to --wait.")
@@ -168,6 +173,7 @@ def enqueue(
     wait: bool,
     timeout: float | None,
     creates_queue: bool,
+    proof: str | None,
     **spec: Any,
 ) -> None:
     """Add a task to a queue and print its id.
@@ -201,7 +207,7 @@ def enqueue(
     elif fields["queue"] == TEAM_QUEUE:
         fields |= options.given(recipient=_own_agents())
     if file is None:
-        task_ids = [_add(store, fields, creates_queue=creates_queue)]
+        task_ids = [_add_with_proof(store, fields, proof, creates_queue=creates_queue)]
         if options.wants_json() and not wait:
             emit(models.Enqueued(task_ids[0]))
         elif not wait:
@@ -244,6 +250,17 @@ def _own_agents() -> str | None:
     from tessera.team.started.records import own_agents
 
     return own_agents(repository_store.using(click.get_current_context().params["url"]))
+
+
+def _add_with_proof(store: Tessera, fields: dict[str, Any], proof: str | None, *, creates_queue: bool) -> str:
+    if proof is None:
+        return _add(store, fields, creates_queue=creates_queue)
+    from tessera.cli.tasks import proof_option
+
+    brief, files = proof_option.prepared(store, fields["queue"], fields["brief"], proof)
+    task_id = _add(store, fields | {"brief": brief}, creates_queue=creates_queue)
+    proof_option.send(store, task_id, files)
+    return task_id
 
 
 def _add(store: Tessera, fields: dict[str, Any], *, creates_queue: bool) -> str:

@@ -86,6 +86,7 @@ def up(
       after=ID           wait until the task ID has landed
       alone=path:src     lock src (tasks that share a lock run one at a time)
       effect=write-repo  the side effects that this task may have
+      proof=`COMMAND`    must fail without the change, and pass with it
 
     The store, the queues and the target branch are created if they are missing. A process that exits is
     restarted with backoff. When the agents stop, their tasks return to the queue, and their conversations

@@ -236,9 +236,10 @@ def _after_failure(candidate: Candidate, proof: Proof, run: Run, tree: str) -> N
     failed = [
         each.tree for each in earlier if each and each.command == _digest(proof) and not each.has_passed
     ]
-    is_unchanged = tree in failed or bool(failed and candidate.evidence().compared.is_unchanged)
-    if is_unchanged or len(failed) >= SENT_BACK_MAX:
-        return _question(candidate, proof, proof_texts.still_fails(proof, run, candidate.answer))
+    is_unchanged = tree in failed or bool(failed and candidate.compared.is_unchanged)
+    if is_unchanged or candidate.intended_failure or len(failed) >= SENT_BACK_MAX:
+        reply = candidate.intended_failure or candidate.answer
+        return _question(candidate, proof, proof_texts.still_fails(proof, run, reply))
     why = proof_texts.for_author(proof, run, has_change=not candidate.is_unchanged)
     return NeedsChanges(why, Cause.PROOF, has_failed=candidate.change.work is not None)
 

@@ -167,6 +167,8 @@ def finish(document: Document, items: dict[Entry, Item]) -> list[Item]:
                 item.place.line - 1,
                 "alone= and effect= have no effect on a group. Put them on each of its items.",
             )
+        if item.is_group and item.proof:
+            document.stop(item.place.line - 1, "proof= has no effect on a group. Put it on its last item.")
     explicit = {item.key for item in plan_items}
     for item, key in zip(plan_items, keys, strict=True):
         if item.key is None and counts[key] == 1 and key not in explicit:
@@ -235,7 +237,8 @@ def merge_details(document: Document, found: dict[Entry, Item]) -> None:
             item.id_headings, item.headings = item.headings, entry.section.path
         # A bullet below a line such as "It can:" is a detail of the entry that the line belongs to.
         is_detail = owner and owner is above and entry.marker[-1:] != owner.marker[-1:]
-        is_plain = item.is_open and not (item in parents or item.given_key or item.after or item.alone)
+        has_settings = item.given_key or item.after or item.alone or item.proof
+        is_plain = item.is_open and not (item in parents or has_settings)
         if above and is_plain and not found[above].is_group and (is_detail or _COMMIT.match(item.title)):
             item.skipped = "part of the item above"
             item.merged_into = found[above]

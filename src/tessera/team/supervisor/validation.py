@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from tessera.changes import proofs
 from tessera.core.errors import InvalidRequest
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.runtime import Runtime
@@ -116,9 +117,11 @@ def require_agents_for(tasks: Sequence[PlannedTask], settings: TeamConfig) -> No
     """Raise `InvalidRequest` if any of `tasks` has no agent that is allowed to run it.
 
     An agent may run a task if it works on the task's queue and its `effect_classes` setting includes the
-    task's level of side effects, such as `write-repo`.
+    task's level of side effects, such as `write-repo`. A task with a proof also needs the sandbox.
     """
     for task in tasks:
+        if task.item.proof and not settings.sandbox.enabled:
+            raise InvalidRequest(f"{task.item.place}: {proofs.NO_SANDBOX}. {proofs.SANDBOX_ADVICE}")
         blocks = [block for block in settings.agents if task.request["queue"] in block.all_queues]
         effect = task.request.get("effect_class", "read")
         if not any(effect in (block.effect_classes or EFFECT_CLASSES) for block in blocks):

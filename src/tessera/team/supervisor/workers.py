@@ -13,6 +13,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, Protocol
 
+from tessera.changes import proofs
+from tessera.changes.change import Change
 from tessera.changes.names import JOIN_KIND
 from tessera.core.errors import Forbidden, RateLimited, ScopeDenied, Unavailable
 from tessera.core.names import TEAM_QUEUE
@@ -31,7 +33,7 @@ from tessera.team.agents.dependency_check import DependencyCheck
 from tessera.team.agents.handler import Settings
 from tessera.team.supervisor import cleanup
 from tessera.team.verification.gate import VerificationGate
-from tessera.worker import Context, Release, Worker
+from tessera.worker import Context, Failed, Release, Worker
 from tessera.worker.attempt import Handler
 from tessera.worker.circuit_breaker import CircuitBreaker
 from tessera.worker.claim_loop import MayClaim
@@ -129,20 +131,22 @@ def agent_worker(
         verified = VerificationGate(spec, workspaces, say).guard(watched)
         handled_kinds = (*kinds, JOIN_KIND) if kinds else ()  # none means all
         adopt = partial(adoption.adopt, spec, repository.checkout, say)
-        worker.handles(*handled_kinds)(_holding(verified, DependencyCheck(spec, say), adopt))
+        worker.handles(*handled_kinds)(_holding(spec, verified, DependencyCheck(spec, say), adopt))
         survive_pauses(worker)
         wake_on_arrival(worker)
         worker.ask_before_claims(before_claim)
         yield worker
 
 
-def _holding(handler: Handler, check: DependencyCheck, adopt: Callable[[Context], object]) -> Handler:
+def _holding(
+    spec: WorkerSpec, handler: Handler, check: DependencyCheck, adopt: Callable[[Context], object]
+) -> Handler:
     """Wrap an async task handler, so that it gets only changes that are held and may start."""
 
     def prepare(context: Context) -> Any:
         if context.lease.kind == JOIN_KIND:
             return check.join(context)
-        held_change.hold(context)
+        _require_provable(spec, held_change.hold(context).change)
         return check.obstacle(context) or adopt(context)
 
     async def guarded(lease: Lease, context: Context) -> Any:
@@ -153,6 +157,16 @@ def _holding(handler: Handler, check: DependencyCheck, adopt: Callable[[Context]
         return await handler(lease, context) if outcome is None else outcome
 
     return guarded
+
+
+def _require_provable(spec: WorkerSpec, change: Change) -> None:
+    """Fail a new change whose proof would never run, before its agent is paid."""
+    if change.assignment.proof is None or change.returned:
+        return
+    if not spec.sandbox.enabled:
+        raise Failed(f"{proofs.NO_SANDBOX}. {proofs.SANDBOX_ADVICE}", retry=False)
+    if not (spec.lands or change.assignment.keeps_branch):
+        raise Failed("only the merge queue runs a proof. Omit it, or give this worker --land", retry=False)
 
 
 @contextmanager
