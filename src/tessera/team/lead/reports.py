@@ -165,7 +165,7 @@ class Reports:
                 return f"has not started:\n{question}\n{advice}"
             if asked.purpose == "proof":
                 advice = _PROOF.format(question_id=question_id)
-                return f"needs your decision about its proof:\n{question}\n{advice}"
+                return f"needs your decision about its proof:\n{quote(redact(asked.question))}\n{advice}"
             return f"its agent asks:\n{question}\n{_ANSWER.format(question_id=question_id)}"
         if not is_started(task):
             return f"waits for the user's answer:\n{question}\n{ask_user(question_id)}"
