@@ -96,7 +96,8 @@ def test_a_workflows_repair_has_the_replaced_proof(team, project, sandbox):
     project.write_config({"program": AGENT}, sandbox=sandbox, landing={"preflight": "skip"})
 
     with project.start("up", "--app", f"{WORKFLOWS}:proved") as process:
-        (asked,) = until(lambda: store.questions(open=True).questions, 120)
+        until(lambda: store.questions(open=True).questions, 120)
+        (asked,) = store.questions(open=True).questions
         store.answer(asked.question_id, "replace: test -e b")
         output = "".join(process.communicate(timeout=120))
 
