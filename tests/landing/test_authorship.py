@@ -24,7 +24,7 @@ def credited(project):
 
 
 @pytest.mark.parametrize("strategy", ["merge", "squash", "rebase"])
-def test_a_repaired_change_keeps_its_author_subject_and_summaries(project, workers, strategy):
+def test_a_repaired_change_keeps_its_author_subject_and_last_summary(project, workers, strategy):
     """The hook rejects the task's title. The check fails once, and then the branch conflicts."""
     landing = {"strategy": strategy, "check": "test ! -e broken"}
     first = f"echo a > a; touch broken; {COMMIT} 'feat: add a'; echo Added."
@@ -42,7 +42,7 @@ def test_a_repaired_change_keeps_its_author_subject_and_summaries(project, worke
         workers.land(**landing)
 
     assert project.git("log", "-1", "--format=%B").startswith(
-        "feat: add a\n\nAdded.\n\nFixed.\n\nTask: a\nAgent: sh\nModel: writer\n"
+        "feat: add a\n\nFixed.\n\nTask: a\nAgent: sh\nModel: writer\n"
         "Repaired-By: sh (fixer)\nRepaired-By: sh (merger)"
     )
     assert credited(project) == ("writer", ("sh (fixer)", "sh (merger)"))

@@ -68,14 +68,14 @@ def test_a_branch_that_waits_for_a_repair_is_reported_once(project, workers):
 
 def test_losing_a_race_uses_up_no_round(project, workers, monkeypatch):
     monkeypatch.setattr("tessera.landing.merging.repeated_failures.SENT_BACK_MAX", 1)
-    workers.task("a", *["echo agent > shared"] * 4)
+    workers.task("a", "echo agent > shared", *[KEEP_BOTH.format("shared")] * 3)
     for number in range(3):
         workers.work()
         project.commit("shared", f"{number}\n")
         workers.land()
     workers.drain()
 
-    assert project.git("show", "main:shared") == "agent"
+    assert "agent" in project.git("show", "main:shared").split()
 
 
 @pytest.mark.parametrize(

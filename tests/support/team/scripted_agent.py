@@ -144,6 +144,8 @@ def turn(session: str, prompt: str, model: str) -> str:
     steps = os.environ.get("SCRIPTED_EVERY_TURN", "").splitlines() or steps
     steps = steps or os.environ.get("SCRIPTED_STEPS", "").splitlines()
     steps = steps or (json.loads(file.read_text()) if file.exists() else [])
+    if "Restore what was dropped" in prompt:  # its steps overwrite files, also those with conflicts
+        steps = ["report done My version replaces the other."]
     has_reported = False
     while steps:
         word, _, rest = steps[0].partition(" ")

@@ -27,10 +27,14 @@ QUEUE = "fixes"
 QUEUES = (QUEUE, "fixes.landing")
 ATTEMPTS_MAX = 30
 # Saves the prompt, and runs the task's next script. A workflow's repair has the id `againN:TASK`.
+# Without a script, it explains why its last one has overwritten a file with conflicts.
 _AGENT = """\
 task=${0%/*}/${TESSERA_TASK_ID##*:} run=0
 while [ -e "$task/prompt.$run" ]; do run=$((run + 1)); done
 cat > "$task/prompt.$run"
+if [ ! -e "$task/script.$run" ] && grep -q 'Restore what was dropped' "$task/prompt.$run"; then
+    exec echo My version replaces the other.
+fi
 . "$task/script.$run"
 """
 
