@@ -28,7 +28,7 @@ def test_a_failed_check_stops_the_reviewer_and_the_repair_is_reviewed(project, w
 
     messages = workers.drain(check=f"{wait_for(tmp_path / 'reviewing')}; test ! -e broken")
 
-    assert "the review was stopped, because the check fails: Do one" in messages
+    assert "the review was stopped, because the check found a problem: Do one" in messages
     assert "test ! -e broken" in workers.prompts("one")[1]
     assert (files(project), len(reviewer.prompts)) == ({"one.txt"}, 2)
 

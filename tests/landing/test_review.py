@@ -65,9 +65,18 @@ def test_the_agent_requests_changes_and_the_branch_cannot_steer_it(
     assert all(
         part in first for part in ("Do one", "Be strict.", "     2 +y = 42", "=== sub/CLAUDE.md; new file")
     )
-    assert "conventions\n\n```\nNumbers have names." in first
+    assert "rules in AGENTS.md\n\n    Numbers have names." in first
     assert set((reviewer.directory / "files").read_text().split()) == {
-        *("./.git", "./.gitattributes", "./README", "./a.py", "./review.sh", "./user/edited", "./user/staged")
+        *(
+            "./.git",
+            "./.gitattributes",
+            "./README",
+            "./a.py",
+            "./review.sh",
+            "./user/edited",
+            "./user/staged",
+        ),
+        "./made-by-setup",
     }
     env = (reviewer.directory / "env").read_text()
     assert "secret-of-the-store" not in env

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import hashlib
-from types import SimpleNamespace
 
 import msgspec
 import pytest
 
 from tessera.changes.reviews import diffs
 from tessera.changes.reviews.verdicts import Review, Revision
+from tessera.landing.description.description import Description, Finding
 from tessera.landing.review import preview
 from tessera.landing.review.preview import CONTENT_CHARS_MAX
 from tessera.team.agents import reviewer
@@ -36,15 +36,11 @@ def test_the_context_of_a_later_review_shares_the_room_of_the_diff() -> None:
     names = [hashlib.sha256(b"%d" % number).hexdigest() for number in range(2_000)]
     diff = diffs.Diff(tuple(map(diffs.File, names)), len(names), 0, 0)
     long = "\0" * 9_000
-    candidate = SimpleNamespace(
-        task=SimpleNamespace(brief={"do": long}),
-        change=SimpleNamespace(returned=SimpleNamespace(why=long)),
-        rounds=[SimpleNamespace(why=long)] * 51,
-        causes=("person",) * 50,
-    )
+    described = Description(request=long, notes=("A note.",), findings=(Finding("person", long, long),) * 50)
 
-    review = preview._with_context(Review(*[""] * 7, (), revision=Revision("", "")), candidate, diff, diff)
+    review = preview._with_context(Review(*[""] * 7, (), revision=Revision("", "")), described, diff, diff)
 
+    assert review.description.endswith("- A note.")
     assert len(msgspec.json.encode(review)) < CONTENT_CHARS_MAX + 300
     assert review.earlier_comments[0] == "[Earlier comments are omitted.]"
     assert len(review.diff.files) > len(review.revision.diff.files) > 0

@@ -349,6 +349,7 @@ def test_a_teams_agents_never_install_and_its_removal_frees_the_pool(team, proje
 
     assert "good" in answer
     assert "The dependencies are installed. Before you run the project's code" in answer
+    assert "missing" not in answer
     assert project.git("show", "main:b").strip() == "good"
     assert log.read_text() == "install\n" * 3  # for the verification, and for each landing
     state = project.state

@@ -56,6 +56,16 @@ def predecessors(store: Tessera, found: StoredChange) -> list[StoredChange]:
     return [*predecessors(store, earlier), earlier] if earlier else []
 
 
+def continued_changes(store: Tessera, change: Change) -> list[StoredChange]:
+    """Return the changes that a change follows up, or its workflow's earlier calls, oldest first."""
+    calls = (*change.assignment.earlier, *(change.returned.tasks if change.returned else ()))
+    earlier = [found for task_id in dict.fromkeys(calls) if (found := find_change(store, task_id))]
+    while change.follows and (followed := find_change(store, change.follows)):
+        earlier.insert(0, followed)
+        change = followed.change
+    return earlier
+
+
 def all_changes(store: Tessera, queue: str, **filters: Any) -> Iterator[StoredChange]:
     """Yield the changes of a queue that match the filters of `Tessera.code_changes`, oldest first."""
     return all_items(store.code_changes, queue=queue, limit=PAGE_MAX, **filters)

@@ -25,7 +25,7 @@ def test_later_rounds_get_earlier_answers_and_summaries(project: Project, worker
         project.commit("port", other)
         workers.land()
     workers.work()
-    for text in ("Which port?", "Use 8080.", "Summary 0.", "Summary 1.", "say only what you change now"):
+    for text in ("Which port?", "Use 8080.", "Summary 0.", "Summary 1.", "# This attempt"):
         assert workers.prompts("a")[3].count(text) == 1
 
 

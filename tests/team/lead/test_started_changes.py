@@ -126,7 +126,7 @@ def test_a_reviewers_findings_go_back_to_the_authors_conversation(team, project,
     rounds = [each.agent for each in project.store.code_change(reviewed).rounds]
     assert rounds[0]["session"] == rounds[1]["session"]
     assert (team.sessions / "reviews").read_text().count('{"review": ') >= 2
-    assert "Dependencies are not installed" in (team.sessions / "reviews").read_text()
+    assert "## Running the code" in (team.sessions / "reviews").read_text()
 
 
 def test_after_a_repair_the_reviewer_gets_the_summary_of_the_whole_change(team, critic):

@@ -5,7 +5,7 @@ A *join* is a placeholder task that only waits for a group of others.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -74,6 +74,16 @@ def read(store: Tessera, outcomes: Sequence[Outcome]) -> list[Needed]:
             tasks = _with_follow_ups(store, _winner(store, needed) or needed)
         found |= {each.task_id: each for each in tasks}
     return list(found.values())
+
+
+def outcomes_of(store: Tessera, task_ids: Iterable[str]) -> list[Outcome]:
+    """Read what another task's lease would say of these tasks. Those that cannot be read are left out."""
+    outcomes = []
+    for task_id in task_ids:
+        with suppress(*_UNREADABLE):
+            task = store.task(task_id)
+            outcomes.append(Outcome(task_id, task.kind, task.state, output_of(store, task_id), None, None))
+    return outcomes
 
 
 def _output(store: Tessera, outcome: Outcome) -> Any:

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from tessera.api.prompt_sections import as_text
 from tessera.changes.acceptance import REPORT
-from tessera.changes.assignments import ASSIGNMENT, assignment_in
+from tessera.changes.assignments import ASSIGNMENT
 from tessera.changes.change import RETURNED, Returned
 from tessera.core.documents import lenient
 from tessera.landing.lifecycle.origin import ORIGIN
@@ -33,11 +33,6 @@ def text_of(brief: dict[str, Any]) -> str:
         hidden.append(RETURNED)
     text = as_text({name: value for name, value in brief.items() if name not in hidden})
     return f"{text}\n\nThis task asks for a report. Put it in your final message." if is_report else text
-
-
-def whole_request(brief: dict[str, Any]) -> str:
-    """Format a task's input for a reviewer. A workflow's follow-up comes after the prompts that led to it."""
-    return "\n\n".join([*assignment_in(brief, "").prompts, text_of(brief)])
 
 
 def quoted(introduction: str, output: str) -> str:

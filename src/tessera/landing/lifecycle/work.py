@@ -83,3 +83,9 @@ def fitted(text: str, size: int) -> str:
     while (excess := len(msgspec.json.encode(text)) - size - 2) > 0:  # 2 for the quotation marks
         text = text[: -max(1, excess // 6)]  # no character takes more than six bytes
     return text
+
+
+def cut(text: str, size: int) -> str:
+    """Truncate `text` as `fitted` does, and mark it if anything was removed."""
+    start = fitted(text, size)
+    return text if start == text else f"{start}… [truncated]"

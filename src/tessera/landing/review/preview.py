@@ -19,6 +19,7 @@ from typing import Final, NamedTuple, Protocol
 import msgspec
 from msgspec.structs import replace
 
+from tessera.api.prompt_sections import indented
 from tessera.changes import picks
 from tessera.changes.change import Cause
 from tessera.changes.git_history.whole_diffs import review_ref
@@ -27,20 +28,23 @@ from tessera.changes.problems import Kind
 from tessera.changes.reviews import diffs, questions
 from tessera.changes.reviews.verdicts import COMMIT_CHARS_SHOWN, Review, Revision, Verdict, review_in
 from tessera.core.runtime import Runtime
+from tessera.landing.description.description import Description, Finding, facts_of, reason_for, sections
+from tessera.landing.description.reading import describe
 from tessera.landing.gates import excerpts
 from tessera.landing.gates.findings import Rule, places
-from tessera.landing.lifecycle import commit_message, pull_request_state
+from tessera.landing.lifecycle import commit_message
 from tessera.landing.lifecycle.commit_message import body_of, summary_of
 from tessera.landing.lifecycle.outcomes import NeedsChanges
-from tessera.landing.lifecycle.prompt_text import whole_request
-from tessera.landing.lifecycle.work import fitted, own_input, work_in
+from tessera.landing.lifecycle.work import cut, fitted
 from tessera.landing.merging import gating, merged_bases
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.merge_commits import History
 from tessera.queue.models import Question
 from tessera.repository import transcript
+from tessera.repository.agent_rules import project_rules
+from tessera.repository.agent_rules.project_rules import NO_RULES
 from tessera.repository.blockers import Blocked
-from tessera.repository.git import provenance, review_refs, submodules
+from tessera.repository.git import provenance, review_refs
 from tessera.repository.git.command import GitError, joined
 from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
@@ -51,12 +55,13 @@ SUMMARY_BYTES_MAX: Final = 2_000
 AUTHORS_CHARS_MAX: Final = 3_000
 INCLUDES_MAX: Final = 10
 AUTHOR_BYTES_MAX: Final = 200
-# The limit for a review's diffs, description and earlier comments together. With the reviewer agent's
-# verdict, it keeps a review below 58 KiB.
-CONTENT_CHARS_MAX: Final = 40_000
-DESCRIPTION_BYTES_MAX: Final = 2_000
+# The limit for a review's diffs, description and earlier comments together. With the verdicts and the
+# evidence, it keeps a review below 56 KiB.
+CONTENT_CHARS_MAX: Final = 33_000
+DESCRIPTION_BYTES_MAX: Final = 6_000
 COMMENTS_BYTES_MAX: Final = 6_000
-REASON_BYTES_MAX: Final = 200  # for a round that was sent back without a comment, as for a conflict
+PART_BYTES_MIN: Final = 200  # of a section or a finding
+COMPARED_BYTES_MAX: Final = 500
 FILES_NAMED_MAX: Final = 5
 _MERGES_BASE: Final = (
     "Tessera found that this change merges the base branch, at {}. The diff omits the base's changes: it"
@@ -72,6 +77,7 @@ class Preview:
     merged: str  # the commit
     diff: diffs.Diff  # complete, unlike the one in `review`
     review: Review  # without any verdict yet
+    description: Description
 
 
 @contextmanager
@@ -95,7 +101,6 @@ def merged(
         if isinstance(tip, NeedsChanges):
             yield tip
             return
-        submodules.check_out(worktree, tip, base=onto)  # a merge may not have needed them
         yield _preview_of(repository, worktree, candidate, onto, tip, baseline)
 
 
@@ -144,20 +149,22 @@ def _preview_of(
         attempt=picks.position_of(candidate.change),
         merged_bases=tuple(bases),
     )
-    review = _with_context(review, candidate, diff, since_last_review)
+    rules = project_rules.read(git, onto, git.changed_files(start, tip))
+    description = describe(candidate.context, repository, worktree, rules)
+    review = _with_context(review, description, diff, since_last_review)
     if review.diff.truncation or (review.revision and review.revision.diff.truncation):
         history = History(repository, lambda _: None, may_sign=False)
         reviewed = history.commit(baseline.tree if baseline else git.tree(onto), [], "Last reviewed")
         parents = [reviewed, start] if bases else [reviewed]
         review_refs.keep(git, review_ref(review), history.commit(git.tree(tip), parents, "Trial merge"))
-    return Preview(worktree, tip, diff, review)
+    return Preview(worktree, tip, diff, review, description)
 
 
 def _unlanded_commits(repository: Repository, candidate: Candidate, onto: str) -> list[str]:
     """Return the commits of other tasks that the branch includes, and that `onto` does not have yet."""
     git = repository.clone.git
     work = candidate.work
-    omitted = {*_earlier_rounds(candidate), *candidate.excluded_commits(repository, onto)}
+    omitted = {*candidate.earlier_commits(), *candidate.excluded_commits(repository, onto)}
     others = (commit for commit in work.includes if commit not in omitted)
     return [commit for commit in others if not provenance.landed_as(git, commit, onto, *work.bases)]
 
@@ -201,19 +208,6 @@ def _author(candidate: Candidate) -> str:
         name = author_name(last.worker, candidate.change_id, candidate.task.queue)
         names = [parts[-1]._replace(agent=name).name]
     return fitted(", ".join(filter(None, names)), AUTHOR_BYTES_MAX)
-
-
-def _earlier_rounds(candidate: Candidate) -> set[str | None]:
-    """Return the earlier versions of the branch under review, and of its pull request, as commit ids."""
-    commits = set[str | None]()
-    for earlier in candidate.rounds[:-1]:
-        if work := work_in(earlier.output):
-            commits.add(work.commit)
-        if state := pull_request_state.read(earlier.landing):
-            commits.add(state.record.head)
-    if returned := candidate.change.returned:
-        commits |= {returned.commit, returned.pull_request.head if returned.pull_request else None}
-    return commits
 
 
 def _authors(candidate: Candidate, *, has_others: bool) -> tuple[str, ...]:
@@ -285,12 +279,11 @@ def _baseline(repository: Repository, worktree: Worktree, candidate: Candidate, 
 
 
 def _with_context(
-    review: Review, candidate: Candidate, whole: diffs.Diff, changes: diffs.Diff | None
+    review: Review, described: Description, whole: diffs.Diff, changes: diffs.Diff | None
 ) -> Review:
     """Return `review` with the task's description, the earlier comments and both diffs, cut to fit."""
-    brief = own_input(candidate.task.brief)
-    description = _cut(whole_request(brief) if brief else "", DESCRIPTION_BYTES_MAX)
-    comments = _earlier_comments(candidate)
+    description = _for_person(described)
+    comments = _earlier_comments(described.findings)
     room = CONTENT_CHARS_MAX - len(msgspec.json.encode([description, comments]))
     packed = diffs.pack(whole, room)
     revision = review.revision
@@ -313,31 +306,52 @@ def _last_decided(candidate: Candidate, into: str) -> tuple[Review, str] | None:
     return None
 
 
-def reasons_for_rounds(candidate: Candidate) -> list[tuple[str, str]]:
-    """Return the `Cause` of each further round, with the text that its agent was given, oldest first."""
-    earlier = [each.why or "" for each in candidate.rounds[:-1]]
-    returned = candidate.change.returned
-    texts = [*earlier[:-1], returned.why] if returned else []
-    newest_first = zip(reversed(candidate.causes), reversed(texts), strict=False)
-    return [(cause, why) for cause, why in newest_first if why][::-1]
+def with_evidence(review: Review, candidate: Candidate) -> Review:
+    """Return `review` with what is known so far. It claims nothing about tests that have yet to run."""
+    evidence = candidate.evidence()
+    is_known = evidence.tests is not None or evidence.is_shown or bool(candidate.checked)
+    return replace(
+        review,
+        evidence=evidence.line if is_known else "",
+        proof=evidence.proof,
+        compared=cut(" ".join(facts_of(evidence.compared)), COMPARED_BYTES_MAX),
+    )
 
 
-def _earlier_comments(candidate: Candidate) -> tuple[str, ...]:
-    """Return why each earlier round was sent back, oldest first. The newest are kept if space runs out."""
+def _for_person(described: Description) -> str:
+    """Return a description without what a review shows elsewhere, and what the person has configured."""
+    task = replace(
+        described, team_prompt="", title="", starting_point="", summaries=(), findings=(), rules=NO_RULES
+    )
+    return cut("\n\n".join(_sharing(sections(task), DESCRIPTION_BYTES_MAX)), 2 * DESCRIPTION_BYTES_MAX)
+
+
+def _sharing(parts: Sequence[str], size: int) -> list[str]:
+    """Shorten the longest parts until all fit in `size` bytes, so that none displaces another."""
+    shortened = list(parts)
+    shortest_first = sorted(range(len(parts)), key=lambda index: len(parts[index]))
+    for done, index in enumerate(shortest_first):
+        shortened[index] = cut(parts[index], max(PART_BYTES_MIN, size // (len(parts) - done)))
+        size -= len(msgspec.json.encode(shortened[index]))
+    return shortened
+
+
+def _earlier_comments(findings: Sequence[Finding]) -> tuple[str, ...]:
+    """Return each finding with its reply, oldest first. The newest are kept if space runs out."""
     kept = list[str]()
     room = COMMENTS_BYTES_MAX
-    for cause, why in reversed(reasons_for_rounds(candidate)):
-        if room < REASON_BYTES_MAX:
+    for finding in reversed(findings):
+        if room < 3 * PART_BYTES_MIN:
             return ("[Earlier comments are omitted.]", *kept)
-        is_comment = cause in (Cause.PERSON, Cause.REVIEWER, Cause.REDO)
-        kept.insert(0, _cut(why, room if is_comment else REASON_BYTES_MAX))
+        text, reply = _sharing([finding.text, finding.reply], room - PART_BYTES_MIN)
+        paragraphs = [
+            text or reason_for(finding),
+            reply and f"The author replied: {indented(reply)}",
+            cut(" ".join(facts_of(finding.compared)), COMPARED_BYTES_MAX),
+        ]
+        kept.insert(0, "\n\n".join(filter(None, paragraphs)))
         room -= len(msgspec.json.encode(kept[0]))
     return tuple(kept)
-
-
-def _cut(text: str, size: int) -> str:
-    start = fitted(text, size)
-    return text if start == text else f"{start}… [truncated]"
 
 
 class Reviewer(Protocol):

@@ -2,7 +2,8 @@
 
 The stage gets a `Candidate`, an agent's finished branch, before the merge queue does. It runs again after the
 *check* (the project's test command) if a person has yet to decide, and `candidate.checked` is then set. The
-check also runs while the agent reviews. If it fails, the agent is stopped until the check passes.
+check also runs while the agent reviews. If it finds that the work must go back, because it fails or its new
+tests show nothing, the agent is stopped until the merge queue has decided.
 
 Each round stores its own review: the diff, the agent's verdict and the approvers. A person gives a verdict by
 answering a question of that round. No approval carries over to the next round, unless the agent has only
@@ -46,7 +47,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened
 from tessera.landing.lifecycle import checkpoint, held_change
 from tessera.landing.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed, needs_review
-from tessera.landing.lifecycle.work import fitted
+from tessera.landing.lifecycle.work import cut, fitted
 from tessera.landing.merging.candidate import Candidate
 from tessera.landing.merging.destinations import Destination
 from tessera.landing.review import preview, unchecked
@@ -64,8 +65,9 @@ FAILURES_MAX: Final = 3  # of the reviewer agent on one commit; then a person de
 RETRY_SECONDS: Final = 10.0  # after each such failure
 ESCALATION_BYTES_MAX: Final = 600
 CHECK_BYTES_MAX: Final = 800
+APPROVAL_BYTES_MAX: Final = 2_000  # of a person's comments
 COMMAND_CHARS_MAX: Final = 100
-# The arguments are a branch, `is_cancelled` and `is_too_late`. The result is True if the check fails.
+# The arguments are a branch, `is_cancelled` and `is_too_late`. The result is True if the work must go back.
 Check = Callable[[Candidate, Callable[[], bool], Callable[[], bool]], bool]
 QUOTED_LINES: Final = 3  # the commented line and those before it
 QUOTED_CHARS_MAX: Final = 300  # of one line
@@ -122,7 +124,7 @@ class ReviewStage:
         try:
             outcome = self._before_queue(candidate, review, early)
         except CheckFailed:
-            self._say(f"the review was stopped, because the check fails: {candidate.title}")
+            self._say(f"the review was stopped, because the check found a problem: {candidate.title}")
             stopped = candidate.saved_review()
             assert stopped is not None
             _save(candidate.context, replace(stopped, phase=AwaitsCheck(stopped.failures)))
@@ -169,7 +171,7 @@ class ReviewStage:
         return bool(self._reviewers) and not (review.verdict or review.escalation)
 
     def _was_stopped(self, review: Review) -> bool:
-        """Return True if the reviewer agent was stopped, because the check failed."""
+        """Return True if the reviewer agent was stopped, because the check found a problem."""
         return isinstance(review.phase, AwaitsCheck) and self._needs_agent(review)
 
     def _prepare(self, candidate: Candidate, saved: Review | None, early: EarlyCheck) -> Review | Outcome:
@@ -266,15 +268,17 @@ class ReviewStage:
     def _decide(self, candidate: Candidate, review: Review) -> Outcome | None:
         """Approve the branch, send it back or ask a person, as the verdict and the settings require."""
         answer = _answer(candidate.context, review)
+        approval = answer if answer and answer[0].decision == APPROVE else None
         situation = Situation(
             requires_person=self._settings.person,
             lacks_check=self._lacks_check,
             rounds_max=self._settings.rounds,
             causes=candidate.causes,
             may_ask=bool(candidate.checked) or self._workspaces.repository.uses_pull_requests,
-            approved_by=answer[1] if answer and answer[0].decision == APPROVE else None,
+            approved_by=approval[1] if approval else None,
+            approval_comment=cut(approval[0].reasons, APPROVAL_BYTES_MAX) if approval else "",
         )
-        review, step = decide(review, situation)
+        review, step = decide(preview.with_evidence(review, candidate), situation)
         if step is Next.PASS:
             return None
         if step is Next.SEND_BACK:
@@ -326,7 +330,7 @@ def _result_text(checked: Checked) -> str:
         return ""
     tested = checked.tested
     result = f"`{shortened(checked.name, COMMAND_CHARS_MAX)}` {tested.result}: {tested.summary}"
-    return fitted(transcript.current().redact(". ".join([result, *tested.gaps])), CHECK_BYTES_MAX)
+    return fitted(transcript.current().redact(". ".join([result, *tested.all_gaps])), CHECK_BYTES_MAX)
 
 
 def _answer(context: Context, review: Review) -> tuple[Verdict, str] | None:
@@ -340,7 +344,7 @@ def _save(context: Context, review: Review) -> None:
 
 
 class CheckFailed(Exception):
-    """The branch's check has failed, so the rest of its review would be wasted."""
+    """The branch's check has found a problem, so the rest of its review would be wasted."""
 
 
 class EarlyCheck:
@@ -364,7 +368,7 @@ class EarlyCheck:
         self._has_failed = self._thread.submit(copy_context().run, check)
 
     def require_no_failure(self) -> None:
-        """Raise `CheckFailed` if the check has failed by now."""
+        """Raise `CheckFailed` if the check has found a problem by now."""
         if self._has_failed and self._has_failed.done() and self._has_failed.result():
             raise CheckFailed
 

@@ -41,6 +41,7 @@ from tessera.landing.lifecycle.agent_checkpoint import (
 )
 from tessera.landing.lifecycle.held_change import change_of, held, inputs_of
 from tessera.landing.lifecycle.team_tasks import leased_title
+from tessera.landing.lifecycle.work import cut
 from tessera.models import Budget, Lease
 from tessera.repository import blockers, transcript
 from tessera.repository.blockers import Blocked
@@ -77,6 +78,7 @@ RELEASE_SECONDS_MAX: Final = 10  # short, because the user can end an account's 
 _SILENT: Final = " and printed nothing"  # ends the error of a command without output
 BUDGET_WAIT_SECONDS: Final = 1
 POLL_SECONDS: Final = 1.0
+TEAM_PROMPT_BYTES_MAX: Final = 24_000  # in the checkpoint, from which the reviewer gets it
 
 
 @dataclass(frozen=True)
@@ -410,10 +412,13 @@ class TaskHandler(ABC):
     ) -> str:
         """Return the prompt for a new conversation, with all messages to the task."""
         saved.sent = saved.heard = []  # a new conversation needs every message
-        situation = [*situation, *Mailbox(context, saved, worktree).take()]
+        situation = [*situation, *Mailbox(context, saved, worktree).take_rest()]
+        saved.team_prompt = cut(self._block.prompt, TEAM_PROMPT_BYTES_MAX)
         spec = self._settings.spec
         has_searches = agent_tools.has_searches(context)
-        return prompts.first(context, saved, self.rules, spec, self._repository, situation, has_searches)
+        return prompts.first(
+            context, saved, worktree, self.rules, spec, self._repository, situation, has_searches
+        )
 
     # After the agent has run
 

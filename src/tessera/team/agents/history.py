@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tessera.changes.lookups import find_change
+from tessera.changes.lookups import continued_changes
 from tessera.changes.models import Round, StoredChange
 from tessera.landing.lifecycle.held_change import change_of, held
 from tessera.worker import Context
@@ -10,14 +10,7 @@ from tessera.worker import Context
 
 def earlier_changes(context: Context) -> list[StoredChange]:
     """Return the changes that the held one follows up, oldest first, unless retention has removed them."""
-    store = context.store
-    change = change_of(context)
-    calls = (*change.assignment.earlier, *(change.returned.tasks if change.returned else ()))
-    earlier = [found for task_id in dict.fromkeys(calls) if (found := find_change(store, task_id))]
-    while change.follows and (followed := find_change(store, change.follows)):
-        earlier.insert(0, followed)
-        change = followed.change
-    return earlier
+    return continued_changes(context.store, change_of(context))
 
 
 def earlier_rounds(context: Context) -> list[Round]:

@@ -13,6 +13,7 @@ from functools import cached_property
 from typing import Final
 
 from tessera.core.errors import RateLimited, Unavailable
+from tessera.landing.description.description import instructions_text, message_text
 from tessera.landing.lifecycle import attached_files, issue_messages
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
 from tessera.landing.lifecycle.attached_files import AttachedFile
@@ -50,6 +51,16 @@ class Mailbox:
         self.saved.sent = [*self.saved.sent, *new, *(file.key for file in files)]
         return [*new.values(), *filter(None, [attached_files.paragraph(files)])]
 
+    def take_rest(self) -> list[str]:
+        """Mark everything as sent, and return only the paragraphs that the task's description lacks.
+
+        Call this before reading the description, so that no message is marked without being in it.
+        """
+        self.take()
+        advice = dict.fromkeys(filter(None, map(self._advice, self.unread())))
+        request = [self.saved.query.text] if self.saved.query else []
+        return [*(f"About the messages above: {text}" for text in advice), *request]
+
     def _files(self) -> list[AttachedFile]:
         if self.worktree is None:
             return []
@@ -79,15 +90,17 @@ class Mailbox:
     def _unsent(self) -> dict[str, str]:
         """Return the paragraphs that the agent has not been sent, by the key that marks each as sent."""
         texts = {
-            f"{entry.kind} {entry.version}": f"# Instructions\n\n{entry.text}"
+            f"{entry.kind} {entry.version}": instructions_text(entry.text or "")
             for entry in self.context.store.handover(self.context.lease.task_id).instructions
         } | {note.note_id: self._paragraphs(note) for note in self.unread()}
         texts["request"] = self.saved.query.text if self.saved.query else ""
         return {key: text for key, text in texts.items() if text and key not in self.saved.sent}
 
     def _paragraphs(self, note: Note) -> str:
-        text = f"# Message from {note.worker}\n\n{note.text}"
+        advice = self._advice(note)
+        return message_text(note) + (advice and f"\n\n({advice})")
+
+    def _advice(self, note: Note) -> str:
         if issue_messages.is_from_issue(note):
-            return f"{text}\n\n({MAY_NEED_NO_CHANGE})"
-        is_read_only = change_of(self.context).assignment.is_read_only
-        return text if is_read_only else f"{text}\n\n({prompts.MAY_RETITLE})"
+            return MAY_NEED_NO_CHANGE
+        return "" if change_of(self.context).assignment.is_read_only else prompts.MAY_RETITLE

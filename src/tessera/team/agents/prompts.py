@@ -6,53 +6,51 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
 from tessera.api import briefing
-from tessera.api.prompt_sections import as_text, bullets, indented, section
-from tessera.changes.assignments import Assignment, Merge, Snapshot
-from tessera.changes.change import REASONS, Cause, Phase, Returned
+from tessera.api.prompt_sections import bullets, section
+from tessera.changes.assignments import Assignment, Snapshot
+from tessera.changes.change import REASONS, Cause, Change, Phase, Returned
 from tessera.changes.models import StoredChange
 from tessera.changes.picks import rivals_of
-from tessera.changes.problems import kind_of
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
 from tessera.core.task_addresses import team_of
 from tessera.core.text.safe_text import shortened
 from tessera.landing import gates
-from tessera.landing.dependencies import needed_tasks
-from tessera.landing.dependencies.needed_tasks import Needed
+from tessera.landing.description.description import Description, proof_text, sections
+from tessera.landing.description.reading import describe, starting_point
 from tessera.landing.lifecycle import team_tasks
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint
-from tessera.landing.lifecycle.commit_message import summary_of
 from tessera.landing.lifecycle.held_change import change_of, held
 from tessera.landing.lifecycle.prompt_text import (
-    NOT_YOUR_FAILURE,
-    quoted,
     text_of,
 )
 from tessera.landing.lifecycle.team_tasks import TITLE_CHARS
 from tessera.landing.lifecycle.work import work_in
 from tessera.library import Tessera
-from tessera.mcp.answer_authors import attributed, described
-from tessera.plans.identity import SOURCE, source_in
+from tessera.mcp.answer_authors import attributed
+from tessera.plans.identity import source_in
 from tessera.queue.models import Question
+from tessera.repository.agent_rules import project_rules
 from tessera.repository.checks import results
 from tessera.repository.checks.results import listed
 from tessera.repository.config import Workspace
 from tessera.repository.git.repository import Repository
+from tessera.repository.git.worktree import Worktree
 from tessera.repository.git.worktrees import TaskBranch
 from tessera.repository.permissions.rules import TOOL_SERVER
 from tessera.repository.worker_spec import WorkerSpec
-from tessera.team.agents import history
 from tessera.worker import Context
 
-OUTPUT_CHARS_MAX: Final = 20_000  # of an earlier task's output
 TESTS_SHOWN_MAX: Final = 30
 COMMANDS_STOPPED: Final = "Any commands that you left running were stopped, so their files may be incomplete."
-_RESPONSES: Final = (Cause.COMMENTS, Cause.PULL_REQUEST)  # their `why` says whether anything must change
+# Their `why` says whether anything must change.
+_RESPONSES: Final = (Cause.COMMENTS, Cause.PULL_REQUEST, Cause.RESOLUTION)
+_KEEP_SUMMARY: Final = (Cause.CONFLICT, Cause.RESOLUTION)
 _PLACE: Final = """\
 You have a git worktree of your own: {path}, on the branch {branch}.
 Change files only there. You need not commit: Tessera commits the remaining changes when you finish.
@@ -68,7 +66,7 @@ You have a git worktree of your own: {path}, where you may run commands. Any cha
 """
 _SNAPSHOT: Final = """\
 Your worktree, {path}, is a copy of {checkout}. Use only the copy.
-{changes} Ignored files, such as installed dependencies, are missing.
+{changes} It lacks that checkout's ignored files.
 You may run commands, but any changes are discarded."""
 _PRINT_FINDINGS: Final = """\
 Print your findings. If you cannot, end with a line that starts with `NEED INPUT:` and asks a question, \
@@ -108,6 +106,16 @@ or with one that starts with `NEED INPUT:` or `FAILED:`."""
 _REPORT_AGAIN: Final = """\
 Report the outcome as before. Your summary follows the earlier ones in the commit message, so say what the
 code now does differently, and correct what is no longer true. Do not mention reviews or merge conflicts."""
+_SUMMARIZE_ALL: Final = """\
+If you change files, summarize the whole change as it now is, including the earlier work: your summary
+replaces the earlier ones as the commit message. Do not mention reviews, rounds or merge conflicts.
+If you change no file, your message is only a reply. To correct the commit message nevertheless, begin with
+a line `Subject: TITLE`, followed by the whole summary."""
+_OLD_CODE: Final = "Tessera runs the tests that you add on the old code too, where they should fail."
+_INTENDED: Final = """\
+If the task asks for a test that fails, leave it failing: do not skip it, mark it or fix the code. Give the
+reason as `intended_failure` in your report, or on a line that starts with `INTENDED FAILURE:`. The task's
+sender then decides."""
 MAY_RETITLE: Final = "If this outdates the task's title, begin your summary with a line `Subject: NEW TITLE`."
 _REPORT_FURTHER: Final = """\
 Report the outcome as before. Your summary becomes the message of a new commit, so begin it with a short line
@@ -153,6 +161,7 @@ def may_split(assignment: Assignment) -> bool:
 def first(
     context: Context,
     saved: Checkpoint,
+    worktree: Worktree,
     rules: Rules,
     spec: WorkerSpec,
     repository: Repository,
@@ -161,10 +170,9 @@ def first(
 ) -> str:
     """Return the prompt that begins a conversation: the task, its background, and how to work on it.
 
-    `situation` has paragraphs about the worktree's state, and the instructions and messages. `has_searches`
-    is true if the agent gets the tools that search the store.
+    `situation` has paragraphs about the worktree's state. `has_searches` is true if the agent gets the tools
+    that search the store. Whatever defines the task belongs in its description, which the reviewer gets too.
     """
-    store = context.store
     lease = context.lease
     task_branch = saved.worktree
     change = change_of(context)
@@ -176,7 +184,7 @@ def first(
         failing = results.known_failing_tests(target.clone.state, target.parent_branch)
         template = rules.read_only if assignment.is_read_only else rules.writing
         working_rules = template.format(
-            landing=_landing_rules(spec, failing) + _of_target(assignment.merge),
+            landing=_landing_rules(spec, failing),
             split=_SPLIT if may_split(assignment) else "",
             searches=_SEARCHES if has_searches else "",
             path=task_branch.path,
@@ -185,17 +193,13 @@ def first(
             server=TOOL_SERVER,
         )
 
-    notes = (indented(note.text) for note in context.handover.notes if note.kind != "message")
     returned = None if saved.continues else change.returned  # otherwise the feedback follows
-    children = needed_tasks.read(store, lease.children)
-    dependencies = needed_tasks.read(store, lease.dependencies)
+    attempt = "\n\n".join(
+        [*_starting_work(context, task_branch), *_further_round(change, returned), *situation]
+    )
     parts = [
-        *_task_paragraphs(context, returned, task_branch, spec),
-        *situation,
-        section("Notes from others", notes),
-        section("Results of this task's subtasks", map(_result, children)),
-        section("Results of the tasks that this one depends on", map(_result, dependencies)),
-        *_earlier_rounds(context),
+        *sections(_description(context, saved, worktree, spec, repository)),
+        attempt and f"# This attempt\n\n{attempt}",
         "" if assignment.is_read_only else _other_tasks(context),
         *related_work(context),
         f"# How you work\n\n{working_rules}",
@@ -224,18 +228,23 @@ def feedback(context: Context, place: TaskBranch, situation: Sequence[str]) -> s
         f" {_RESTARTED if returned and not returned.branch else _KEPT} Read a file again before you edit it."
     )
     if returned and returned.cause == Cause.REDO:
-        ending = f"{_REPORT_AGAIN}\n{MAY_RETITLE}" if returned.branch else _REPORT_FURTHER
-        return "\n\n".join([returned.why, worktree, *situation, _of_target(change.assignment.merge) + ending])
+        ending = _report_again(returned) if returned.branch else _REPORT_FURTHER
+        parts = [returned.why, worktree, *situation, starting_point(change.assignment.merge)]
+        return "\n\n".join(filter(None, [*parts, proof_text(change.assignment.proof), ending]))
     if returned is not None and returned.cause in _RESPONSES:
         parts = [returned.why, worktree]
     elif returned is not None:
-        parts = [f"Your work needs changes before it can land{_because(returned)}.", returned.why, worktree]
+        parts = [
+            f"Your work needs changes before it can land{_because(returned)}.",
+            *_problem(returned),
+            worktree,
+        ]
     elif change.assignment.is_read_only:
         worktree = "Your worktree was created again at the same path."
         return "\n\n".join([text_of(lease.brief), worktree, *situation, "Report the outcome as before."])
     else:  # a workflow's follow-up
-        parts = [text_of(lease.brief), worktree]
-    return "\n\n".join([*parts, *situation, _REPORT_AGAIN])
+        parts = [text_of(lease.brief), proof_text(change.assignment.proof), worktree]
+    return "\n\n".join(filter(None, [*parts, *situation, _report_again(returned)]))
 
 
 def unfinished_work(place: TaskBranch) -> str:
@@ -248,7 +257,7 @@ def missing_setup(settings: Workspace, *, has_dependencies: bool) -> list[str]:
     if has_dependencies:
         rest = f" Before you run the project's code, run its setup command: `{settings.setup}`"
         return [f"The dependencies are installed.{rest if settings.setup else ''}"]
-    advice = f"If you need the dependencies, run the project's setup command: `{settings.commands}`"
+    advice = f"The dependencies are not installed. If you need them, run: `{settings.commands}`"
     return [advice] if settings.commands else []
 
 
@@ -268,47 +277,67 @@ def lessons_section(
     return _headed("Lessons from similar work", briefing.quoted_lessons(entries, _ADVICE))
 
 
-def _task_paragraphs(
-    context: Context, returned: Returned | None, task_branch: TaskBranch, spec: WorkerSpec
-) -> list[str]:
-    """Return the paragraphs that state the task and, in a later round, why its work was sent back."""
-    brief = context.lease.brief
+def _description(
+    context: Context, saved: Checkpoint, worktree: Worktree, spec: WorkerSpec, repository: Repository
+) -> Description:
+    base = saved.worktree.base
+    rules = project_rules.NO_RULES
+    if not change_of(context).assignment.is_read_only:
+        changed = worktree.git.fields("diff-index", "--cached", "--name-only", "-z", base, "--")
+        rules = project_rules.read(repository.clone.git, base, changed, program=saved.program)
+    return describe(context, repository, worktree, rules, spec.agents.prompt if spec.agents else "")
+
+
+def _starting_work(context: Context, task_branch: TaskBranch) -> Iterator[str]:
+    """Yield what the worktree has or lacks of the things to which the task refers."""
     assignment = change_of(context).assignment
-    title = team_tasks.leased_title(context)
-    # A plan's item starts with a copy of its title. Scripts may parse that line, so it stays in set-ups from
-    # before the gates, and if it starts with markup, which would lose its meaning in a heading.
-    is_repeated = SOURCE in brief and spec.landing.gates and title[0].isalnum()
-    text = text_of(brief).removeprefix(f"{title}\n\n" if is_repeated else "")
-    parts = [spec.agents.prompt if spec.agents else "", f"# Your task: {title}", text]
-    if earlier := assignment.prompts:
-        parts.append(
-            quoted("This follows earlier requests, whose work your worktree has:", "\n\n".join(earlier))
-        )
-    plan = source_in(brief)
+    plan = source_in(context.lease.brief)
     if plan and not os.path.lexists(os.path.join(task_branch.path, plan.file)):
-        parts.append("The plan's file is not in your worktree, so do not look for it.")
-    if (
-        assignment.is_read_only
-        and not assignment.snapshot
-        and (work := work_in(assignment.after))
-        and work.base
-    ):
+        yield "The plan's file is not in your worktree, so do not look for it."
+    work = work_in(assignment.after) if assignment.is_read_only and not assignment.snapshot else None
+    if work and work.base:
         span = f"{work.base[:12]}..{'HEAD' if work.commit == task_branch.base else work.commit[:12]}"
-        parts.append(f"Your worktree has the work that this task is about: `git diff {span}` shows it.")
-    parts += [request for request in returned.requests if request != returned.why] if returned else []
-    if returned is not None and assignment.snapshot:
-        parts += ["This task was done before, in a conversation that is no longer available.", returned.why]
-    elif returned is not None and returned.cause == Cause.REDO:
-        parts += [returned.why, _KEPT if returned.branch else _RESTARTED]
-    elif returned is not None and returned.cause in _RESPONSES:
-        parts += ["This task was done before, and your worktree has that work.", returned.why]
-    elif returned is not None:
-        request = "" if NOT_YOUR_FAILURE in returned.why else " Fix this problem:"
-        parts.append(
-            "This task was done before, and your worktree has that work. But the work could not be merged"
-            f"{_because(returned)}.{request}\n\n{returned.why}"
-        )
-    return parts
+        yield f"Your worktree has the work that this task is about: `git diff {span}` shows it."
+
+
+def _further_round(change: Change, returned: Returned | None) -> list[str]:
+    """Return the paragraphs that say why the work was sent back. The description has a redo's request."""
+    if returned is None:
+        return []
+    why = [] if returned.why in returned.requests else [returned.why]
+    if change.assignment.snapshot:
+        return ["This task was done before, in a conversation that is no longer available.", *why]
+    ending = [_SUMMARIZE_ALL] if _replaces_summary(returned) else []
+    if returned.cause == Cause.REDO:
+        return [*why, _KEPT if returned.branch else _RESTARTED, *ending]
+    done_before = "This task was done before, and your worktree has that work."
+    if returned.cause in _RESPONSES:
+        return [done_before, *why, *ending]
+    return [
+        f"{done_before} But the work could not be merged{_because(returned)}.",
+        *_problem(returned),
+        *ending,
+    ]
+
+
+def _problem(returned: Returned) -> list[str]:
+    """Return why the work cannot land, and what to do about a failure that may be intended."""
+    if returned.commit not in returned.failed and returned.cause != Cause.PROOF:
+        return [returned.why]
+    return [
+        returned.why,
+        f"Fix what your change has caused, unless the task asks for this failure. {_INTENDED}",
+    ]
+
+
+def _replaces_summary(returned: Returned) -> bool:
+    return bool(returned.branch) and returned.cause not in _KEEP_SUMMARY
+
+
+def _report_again(returned: Returned | None) -> str:
+    if returned is None:
+        return _REPORT_AGAIN
+    return "Report the outcome as before." + (f" {_SUMMARIZE_ALL}" if _replaces_summary(returned) else "")
 
 
 def _on_snapshot(snapshot: Snapshot, task_branch: TaskBranch, rules: Rules) -> str:
@@ -324,29 +353,6 @@ def _on_snapshot(snapshot: Snapshot, task_branch: TaskBranch, rules: Rules) -> s
     return "\n".join([*lines, rules.snapshot_end])
 
 
-def _of_target(merge: Merge) -> str:
-    """Describe how the worktree of a change with its own target differs from the checkout of its sender."""
-    if not merge.target:
-        return ""
-    lines = [f"You start from the branch {merge.target}, in which your work lands."]
-    if merge.is_uncommitted:
-        lines = [
-            f"You continue the user's uncommitted work, which `git diff {merge.target}` shows. Tessera"
-            " applies your changes to their files, so keep their edits unless the task requires otherwise."
-        ]
-    if merge.subdirectory != ".":
-        lines.append(f"The sender works in the subdirectory {merge.subdirectory}.")
-    if merge.missing:
-        lines.append(f"You lack the sender's uncommitted changes to:\n{bullets(merge.missing)}")
-        lines.append("If the task needs those changes, ask. Do not recreate them.")
-    if merge.ignored:
-        lines.append(
-            f"You lack these files of the sender, because git ignores them:\n{bullets(merge.ignored)}"
-        )
-        lines.append("If the task needs their content, ask. Do not guess it.")
-    return "".join(f"{line}\n" for line in lines)
-
-
 def _landing_rules(spec: WorkerSpec, failing: Sequence[str]) -> str:
     """Describe what the work must pass. `failing` names the tests that fail on the target branch."""
     landing = spec.landing
@@ -357,6 +363,7 @@ def _landing_rules(spec: WorkerSpec, failing: Sequence[str]) -> str:
         lines.append(
             f"Run the check before you report. Your work is merged only if it passes: `{landing.tests}`"
         )
+        lines += [_OLD_CODE, _INTENDED]
     if landing.gates:
         lines.append(gates.RULES)
     if failing:
@@ -373,61 +380,6 @@ def _landing_rules(spec: WorkerSpec, failing: Sequence[str]) -> str:
 
 def _because(returned: Returned) -> str:
     return f", because {REASONS[returned.cause]}" if returned.cause in REASONS else ""
-
-
-def _result(task: Needed) -> str:
-    """Format a task's output. An agent's, which has a `branch` field, is reduced to its summary."""
-    output = task.output
-    if (
-        isinstance(output, dict)
-        and "branch" in output
-        and (summary := (task.work and output.get("message")) or output.get("answer"))
-    ):
-        return f"{task.task_id} ({task.state}): {indented(as_text(summary)[:OUTPUT_CHARS_MAX])}"
-    return f"{task.task_id} ({task.state}): {as_text(output)[:OUTPUT_CHARS_MAX]}"
-
-
-def _earlier_rounds(context: Context) -> list[str]:
-    """Return the prompt's sections with the summaries and answered questions of all rounds so far."""
-    store = context.store
-    found = held(context)
-    returned = found.change.returned
-    summaries: dict[str, str | None] = {}  # with the reason for each round
-    questions = []
-    for stored in (*history.earlier_changes(context), found):
-        for each in stored.rounds:
-            if isinstance(each.output, dict):
-                summaries[summary_of(str(each.output.get("answer") or ""))] = _reason_for(stored, each.number)
-        if stored is not found or found.change.round:  # otherwise the handover has them
-            # Approvals are left out, because they do not carry over to another round.
-            asked = (each for task_id in stored.task_ids for each in store.questions(task_id).questions)
-            questions += [each for each in asked if each.purpose == "general"]
-    if returned and returned.summary not in summaries:  # retention has removed the first round
-        summaries = {returned.summary: None, **summaries}
-    rounds = (
-        f"{text}\n(This round was needed because {reason}.)" if reason else text
-        for text, reason in summaries.items()
-        if text
-    )
-    answers = {
-        question.question_id: f"{indented(question.question)}\n  Answer: {as_text(question.answer)}"
-        + (f"\n  From: {described(question.answered_by)}" if question.answered_by else "")
-        for question in (*questions, *context.handover.questions)
-        if question.answered_at and not question.withdrawn_at and kind_of(question) is None
-    }
-    earlier = section("Summaries of earlier rounds", map(indented, rounds))
-    return [
-        earlier and f"{earlier}\n\nThese are kept, so your own summary should say only what you change now.",
-        section("Answered questions", answers.values()),
-    ]
-
-
-def _reason_for(stored: StoredChange, number: int) -> str | None:
-    """Return why a change had the round with this number, or None for the first round of new work."""
-    change = stored.change
-    causes = change.returned.causes if change.returned else ()
-    index = len(causes) - 1 - (change.round - number)  # the last cause is that of the current round
-    return REASONS.get(causes[index]) if 0 <= index < len(causes) else None
 
 
 def _other_tasks(context: Context) -> str:
