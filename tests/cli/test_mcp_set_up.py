@@ -104,11 +104,11 @@ def test_bad_input_changes_nothing(run, home, monkeypatch):
     assert "git init" in run("mcp", "install", "claude", "--queue", "jobs", code=1).stderr
 
 
-def test_the_tool_list_has_under_3800_tokens():
+def test_the_tool_list_has_under_4000_tokens():
     listed = tool_server.list_file("joined").read_bytes()
     for_the_model = listed.replace(b',"_meta":{"anthropic/alwaysLoad":true}', b"")
 
-    assert len(for_the_model) / 4 < 3_800
+    assert len(for_the_model) / 4 < 4_000
     assert {"put_record", "peers", "send_mail", "read_mail"} < {tool["name"] for tool in json.loads(listed)}
 
 

@@ -36,6 +36,7 @@ FOR_WORKTREES: Final = {
         "How many ports the worktree has leased. They are in `TESSERA_PORT_0`, `TESSERA_PORT_1`, and so on."
     ),
     "MODEL": "The `model` that a plain `command` should use.",
+    "EFFORT": "The reasoning `effort` that a plain `command` should use.",
     "SANDBOX_ENV": "The command's variables, which a sandbox `wrapper` must pass on.",
 }
 MESSAGES: Final = {
