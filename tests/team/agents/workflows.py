@@ -63,7 +63,4 @@ async def reviewed(context, split: str) -> list:
 
 @app.task
 async def proved(context) -> str | None:
-    work = await coder.run(
-        script("Add a, and b in a repair", "sh test -e a && touch b; touch a"), proof="true"
-    )
-    return await work.land()
+    return await (await coder.run("Add a file", proof="true")).land()

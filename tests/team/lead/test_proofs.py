@@ -30,7 +30,7 @@ def test_without_a_sandbox_no_agent_starts(team, project):
     refused = lead.error("delegate", text="Fix it.", worktree="change", proof="true")
     assert "Call again without proof" in refused
     assert "only to a change" in lead.error("delegate", text="Look.", worktree="read", proof="true")
-    assert "only in a sandbox" in project.run("enqueue", "team-agents", "Fix it.", "--proof", "true", code=2)
+    assert "only in a sandbox" in project.run("enqueue", "team-agents", "Fix it.", "--proof", "true", code=1)
 
     task = team.python("print(tessera.open().enqueue('fixes', 'Fix it.', proof='true'))")
     assert "only in a sandbox" in project.run("up", "--drain", code=1)
@@ -93,13 +93,17 @@ def test_the_shell_gives_a_proof_with_its_script(team, project, sandbox):
 @pytest.mark.external
 def test_a_workflows_repair_has_the_replaced_proof(team, project, sandbox):
     store = project.store
+    project.env["SCRIPTED_EVERY_TURN"] = "sh test -e a && touch b; touch a"
+    sandbox["env"].append("SCRIPTED_EVERY_TURN")
     project.write_config({"program": AGENT}, sandbox=sandbox, landing={"preflight": "skip"})
 
     with project.start("up", "--app", f"{WORKFLOWS}:proved") as process:
         until(lambda: store.questions(open=True).questions, 120)
         (asked,) = store.questions(open=True).questions
         store.answer(asked.question_id, "replace: test -e b")
-        output = "".join(process.communicate(timeout=120))
+        until(lambda: process.poll() is not None or store.questions(open=True).questions, 60)
+        assert not store.questions(open=True).questions
+        output = "".join(process.communicate())
 
     assert {"a", "b"} <= set(project.files()), output
     assert SHOWN in last_message(project)
