@@ -41,7 +41,9 @@ def set_up(home: Home, program: str, how: str) -> None:
     settings["provider"]["scripted"]["models"]["scripted"] = {"reasoning": True, "variants": variants}
     home.configure(".config/opencode/opencode.json", **settings)
     home.run("tessera", "init", "--agent", program, "--count", "1", "--check", "true")
-    agent = f'program = "{program}"\nmodel = "{MODELS[program]}"\n'
+    home.trust_worktree(f"live.{program}-1")
+    model = "scripted" if (program, how) == ("codex", "live") else MODELS[program]  # avoids an upgrade dialog
+    agent = f'program = "{program}"\nmodel = "{model}"\n'
     author = 'effort = "low"\n' * ((program, how) != ("opencode", "live")) + "live = true\n" * (how == "live")
     review = "by_default = false\n" if how == "live" else f'{agent}effort = "high"\n'
     text = f'[[agents]]\n{agent}{author}[review]\n{review}[landing]\ncheck = "true"\n'
@@ -78,7 +80,7 @@ def test_files_efforts_and_shares(program: str, how: str) -> None:
         with tessera.open(str(home.project / "tessera.db")) as store:
             store.define_queue("tasks")
             brief = with_assignment({"do": "Fix the crash"}, Assignment(attachments=(file.attachment,)))
-            store.enqueue(queue="tasks", kind="code", brief=brief, task_id="t")
+            store.enqueue(queue="tasks", kind="code", brief=brief, task_id="t", title="Fix the crash")
             attachments.send(store, "t", [file])
             home.start("tessera", "up")
             try:

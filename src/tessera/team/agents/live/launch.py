@@ -168,7 +168,7 @@ def _opencode(options: LaunchOptions) -> Command:
     if not options.is_sandboxed:
         env |= program_settings.asking_opencode(env, options.checkout.root, TOOL_SERVER, options.mode)
     settings = program_settings.parse(env.get(INLINE_SETTINGS, ""))
-    if not options.is_sandboxed and table(settings, "permission").get(_OPENCODE_EDITS) == "ask":
+    if not options.is_sandboxed and table(settings, "permission", _OPENCODE_EDITS).get("*") == "ask":
         # Nothing approves ordinary edits here. Those outside the worktree have their own prompt.
         forms = ("{}", "{}/*", "*/{}", "*/{}/*")
         protected = [form.format(name) for name in sorted(PROTECTED) for form in forms]
