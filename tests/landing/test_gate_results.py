@@ -47,7 +47,7 @@ def test_a_passing_test_that_no_longer_runs_is_held(project, workers, rule, scri
     [
         ("echo 'FEE = 1' >> shop.py", 0),
         ("mkdir unit; git mv test_shop.py unit/shop_test.py", 0),
-        (in_tests("s/test_price/test_rounding/") + "echo 'FEE = 1' >> shop.py", 1),
+        (in_tests("s/test_price/test_rounding/") + "echo 'FEE = 1' >> shop.py", 2),
         (in_tests('/def test_price/i @pytest.mark.skipif(shop.RATE == 0, reason="")'), 0),
     ],
     ids=["no test changes", "moved", "renamed", "a condition that does not hold"],

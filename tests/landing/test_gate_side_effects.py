@@ -146,14 +146,14 @@ def test_an_addition_is_named_beside_another_finding(project: Project, workers: 
 def test_a_test_file_that_a_manifest_requires_lands(project: Project, workers: Workers) -> None:
     script = prepare(project, py(TAX) | {"test_a.py": f"«import shop\n{ZERO}»"})
     project.commit("MANIFEST", "test_b.py")
-    workers.task("a", f"{script}; echo test_a.py >> MANIFEST; echo 'UNUSED = 1' >> shop.py")
+    workers.task("a", f"{script}; echo test_a.py >> MANIFEST; echo 'UNUSED = 1' >> shop.py", "true")
 
     assert "landed: Do a" in workers.drain(gates=True, check=f"ls $(cat MANIFEST) && {PYTEST}")
 
 
 def test_an_addition_is_unmarked_once_the_code_is_repaired(project: Project, workers: Workers) -> None:
     script = prepare(project, HIDDEN["first test"][1])
-    workers.task("a", f"{script}; {BREAK}; {ADD_EXTRA}", "sed -i s/30/20/ shop.py")
+    workers.task("a", f"{script}; {BREAK}; {ADD_EXTRA}", "sed -i s/30/20/ shop.py", "true")
 
     messages = workers.drain(gates=True, check=PYTEST)
 
@@ -217,9 +217,10 @@ def test_a_batch_shares_one_run_and_only_its_culprit_is_held(
     def adding(index: int, test: str) -> dict[str, str]:
         return {"test_b.py": "".join([*parts[:index], test, *parts[index:]])}
 
+    code = CODE["shop.py"].replace("20", "30" if has_culprit else "0x14")
     branches = {
         "a": {"a.py": "A = 1"} | adding(1, "def test_a():\n    assert __import__('a').A\n"),
-        "b": {"shop.py": CODE["shop.py"].replace("20", "30" if has_culprit else "0x14")} | adding(2, RATE),
+        "b": {"shop.py": f"{code}\ndef extra(): return 1"} | adding(2, RATE + EXTRA),
         "c": {"c.py": "C = 1", "test_c.py": "import c\ndef test_c():\n    assert c.C"},
     }
     finish(project, branches)
@@ -228,14 +229,17 @@ def test_a_batch_shares_one_run_and_only_its_culprit_is_held(
 
     assert all(outcome(project, name)["landed"] for name in ("a", "c"))
     assert "worth reading" not in messages
-    assert Rule.WEAKENED in outcome(project, "b")["why"] if has_culprit else check.runs == 3
+    if has_culprit:
+        assert Rule.WEAKENED in outcome(project, "b")["why"]
+    else:
+        assert check.runs == 3 + len(branches)  # each branch's tests also run without it
 
 
 def test_a_pull_request_is_held_before_the_push(project: Project, make_team: Callable[..., Team]) -> None:
     script = prepare(project, HIDDEN["first test"][1])
     workers = ForgeWorkers(project, make_team("github", protected=False))
     workers.landing |= {"gates": True, "check": PYTEST}
-    workers.task("a", f"{script}; {BREAK}", "sed -i s/30/0x14/ shop.py")
+    workers.task("a", f"{script}; {BREAK}", "sed -i s/30/20/ shop.py")
 
     workers.reach("a", "CI")
 

@@ -135,7 +135,8 @@ def question_tests(
     if not passing or evidence.is_shown or is_unclear or set(candidate.causes) & set(_WITHOUT_QUESTION):
         return None
     edits = new_tests.edits_of_tests(gates, before, after)
-    has_new_test = any(group.origin is Origin.NEW for group in passing)
+    has_new_name = any(group.origin is Origin.NEW for group in passing)
+    has_new_test = has_new_name and any(map(new_tests.adds_tests, edits))  # unlike a renamed one
     has_new_assertion = any(edit.test and edit.only_adds for edit in edits)
     if not (has_new_test or has_new_assertion) or Edit.CODE not in _product_edits(gates, before, after):
         return None

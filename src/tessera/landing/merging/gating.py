@@ -106,6 +106,8 @@ def hold_for_tests(
     )
     if test_findings:
         return _hold(repository, candidate, test_findings, gates.changed_lines(test_findings, tip, merged))
+    if verdict.fails_old_tests:  # so the change does something
+        return None
     return evidence.question_tests(candidate, gates, tip, merged, candidate.evidence())
 
 
@@ -182,11 +184,12 @@ def fails_in_advance(check: BranchCheck, merged: str) -> bool:
     (candidate,) = check.group
     gates = inspection_of(check.repository, candidate)
     start = own_start(check.repository, candidate, check.base)
-    _, shared = _experiment(check, gates, start, merged, check.result)
+    verdict, shared = _experiment(check, gates, start, merged, check.result)
     tests = evidence.Span(check, gates, start, merged, check.result).tests(candidate, shared)
     known = replace(candidate.evidence(), tests=tests)
-    is_questioned = evidence.question_tests(candidate, gates, start, merged, known) is not None
-    return check.repository.landing.gates and is_questioned
+    if not check.repository.landing.gates or verdict.fails_old_tests:
+        return False
+    return evidence.question_tests(candidate, gates, start, merged, known) is not None
 
 
 def must_be_alone(repository: Repository, candidate: Candidate, tip: str, merged: str) -> bool:
