@@ -68,14 +68,14 @@ def test_a_branch_that_waits_for_a_repair_is_reported_once(project, workers):
 
 def test_losing_a_race_uses_up_no_round(project, workers, monkeypatch):
     monkeypatch.setattr("tessera.landing.merging.repeated_failures.SENT_BACK_MAX", 1)
-    workers.task("a", "echo agent > shared", *[KEEP_BOTH.format("shared")] * 3)
+    workers.task("a", *(f"echo agent{run} > shared" for run in range(4)))
     for number in range(3):
         workers.work()
         project.commit("shared", f"{number}\n")
         workers.land()
     workers.drain()
 
-    assert "agent" in project.git("show", "main:shared").split()
+    assert project.git("show", "main:shared") == "agent3"
 
 
 @pytest.mark.parametrize(

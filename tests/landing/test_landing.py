@@ -65,6 +65,8 @@ def test_branches_land_or_are_sent_back(project: Project, cli: InProcess) -> Non
         project.store.cancel("rival", "It has shown that.")
         project.store.release("second", repair.fencing_token)
         cli.run(*WORK, "--once")
+        until(lambda: project.store.code_change("second").change.round == 2, "the overwritten line to count")
+        cli.run(*WORK, "--once")
         until(lambda: project.store.task("breaks").park_reason, "the undone work to ask")
         cli.run("accept", "breaks")
         until(lambda: all(map(project.outputs, ["second", "breaks", "readme"])), "all to land")
@@ -73,7 +75,7 @@ def test_branches_land_or_are_sent_back(project: Project, cli: InProcess) -> Non
         assert lander.returncode == 0
     assert "sent back to an agent: Do second: Conflicts in a.txt" in output
     assert "landed: Do first (1 file, $0.25)" in output
-    assert "landed: Do second (1 file, $0.50)" in output
+    assert "landed: Do second (1 file, $0.75)" in output
     assert project.git("show", "main:a.txt") == "second"
     assert (project.path / "README").read_text() == "landed\n"
     assert (project.files(), project.status(), project.branches()) == (["README", "a.txt"], [], ["main"])

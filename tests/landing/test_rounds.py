@@ -4,6 +4,8 @@ import pytest
 
 from tessera.changes import steering
 from tessera.changes.evidence import evidence_in
+from tests.repository.forges.fixtures import make_team  # noqa: F401 - a fixture
+from tests.support.team.forge_workers import ForgeWorkers
 from tests.support.team.landings import RecordedCheck
 from tests.support.team.scripted_reviewer import APPROVE, Reviewer, changes
 
@@ -21,11 +23,11 @@ def message(project):
     return project.git("log", "-1", "--format=%B", "main")
 
 
-def conflict(project, workers, *repairs, also=""):
+def conflict(project, workers, *repairs):
     """Have `a` and `b` append to one file, so that `b` gets the `repairs`."""
     project.commit("list", "first")
     workers.task("a", "echo alpha >> list")
-    workers.task("b", f"echo beta >> list; {also} echo Added beta.", *repairs)
+    workers.task("b", "echo beta >> list; echo Added beta.", *repairs)
     return workers.drain(strategy="squash")
 
 
@@ -112,14 +114,16 @@ def test_an_intended_failure_is_not_sent_back_and_continues_with_its_fix(project
     assert {"test", "fix"} <= set(project.files())
 
 
-def test_dropped_work_lands_once_explained_and_both_tasks_say_so(project, workers):
+def test_dropped_work_lands_once_explained_and_both_tasks_say_so(project, workers, tmp_path):
+    reviewer = Reviewer(workers, tmp_path, *[APPROVE] * 3)
     conflict(project, workers, ONLY_OWN, "echo Beta replaces alpha.")
 
     fact = 'dropped the work of task a ("Do a") in list.'
     (remark,) = change(project, "b").change.landed.remarks
     (note,) = project.store.notes("a").notes
     assert all(fact in text for text in (workers.prompts("b")[2], remark, note.text, message(project)))
-    assert "Beta replaces alpha." in remark
+    assert all("Beta replaces alpha." in text for text in (remark, reviewer.prompts[-1]))
+    assert fact in reviewer.prompts[-1]
     assert message(project).startswith("Do b\n\nAdded beta.\n\nTask")
 
 
@@ -131,6 +135,22 @@ def test_nothing_is_reported_if_both_sides_are_kept(project, workers, repairs):
 
     assert len(workers.prompts("b")) == 1 + len(repairs)
     assert (change(project, "b").change.landed.remarks, project.store.notes("a").notes) == ((), [])
+
+
+def test_a_pull_request_gets_no_unexplained_resolution(project, make_team):  # noqa: F811
+    workers = ForgeWorkers(project, make_team("github", protected=False))
+    workers.rules["merge"] = True
+    workers.task("a", "echo beta > list; echo Added.", "echo beta > list", "echo Beta replaces alpha.")
+    workers.reach("a", "CI")
+    project.commit("list", "alpha")
+    workers.team.send(project.git, "main")
+
+    pull = workers.reach("a", "CI", rounds=3)
+    workers.team.finish_ci(pull["head"]["sha"], passed=True)
+    workers.reach("a", "landed")
+
+    (remark,) = change(project).change.landed.remarks
+    assert all(part in remark for part in ('("Change list") in list', "Beta replaces alpha."))
 
 
 def test_dropped_work_never_lands_unexplained(project, workers):
