@@ -457,7 +457,7 @@ def test_the_notice_says_why_a_person_has_to_decide(
 
 def test_a_person_is_asked_only_about_work_that_passes(project, workers, cli, tmp_path):
     Reviewer(workers, tmp_path, APPROVE, APPROVE, person=True)
-    workers.task("one", "touch a broken; echo Adds a.", "rm broken; echo Repaired.")
+    workers.task("one", "touch a broken; echo Adds both.", "rm broken; echo Adds a.")
     runs = tmp_path / "runs"
     check = {"check": f"test ! -e broken && echo >> {runs}"}
 
