@@ -108,7 +108,7 @@ def main() -> None:
         options.home = options.directory / ".home"
         options.home.mkdir(parents=True, exist_ok=True)
         replays = [each for source in options.repositories for each in measure(source, options)]
-    for name, figure in totals(replays).items():
+    for name, figure in totals(replays).items() if replays else ():
         print(f"{name}: {figure}")
 
 
