@@ -21,6 +21,7 @@ from tessera.api.task_arguments import (
     with_brief,
     with_briefs,
     with_definition,
+    with_proof,
 )
 from tessera.api.tessera import _encoded, _listed, _only_set, _output, _queue_field, _with_errors
 from tessera.api.triage import _batches, _listed_ids
@@ -186,6 +187,7 @@ class AsyncVerbs:
         /,
         *values: Any,
         input: Any = None,
+        proof: str | None = None,
         **fields: Unpack[TaskFields],
     ) -> str:
         """Add a task to a queue.
@@ -198,6 +200,8 @@ class AsyncVerbs:
             spec: The queue's name, or the fields below as a dict. Keyword arguments override the dict.
             *values: After the queue's name: the input, or the kind and the input. The default kind is "task".
             input: The input by name. Words are stored as `{"do": words}`, and a command reads them as text.
+            proof: For a team's coding task: a shell command that must fail without its change, and pass with
+                it. Without a sandbox, the task fails before its agent starts.
             **fields: Any of the following.
                 queue: The name of an existing queue.
                 kind: The type of work. Workers choose tasks and handlers by kind.
@@ -249,7 +253,9 @@ class AsyncVerbs:
         """
         keywords = fields if input is None else {**fields, "input": input}
         try:
-            return (await self._call("enqueue", **task_fields(spec, values, keywords))).task_id
+            return (
+                await self._call("enqueue", **with_proof(task_fields(spec, values, keywords), proof))
+            ).task_id
         except NotFound as error:
             raise with_definition(error) from None
 
