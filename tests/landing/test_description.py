@@ -8,16 +8,18 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tessera.changes import steering
-from tessera.changes.assignments import Proof
+from tessera.changes import attachments, proofs, steering
+from tessera.changes.assignments import Proof, Snapshot
 from tessera.changes.evidence import Compared, Dropped, ProofRun
-from tessera.changes.reviews.verdicts import Review
+from tessera.changes.reviews.verdicts import Review, review_in
 from tessera.landing.dependencies.needed_tasks import Needed
 from tessera.landing.description.description import NO_FILE_CHANGED, Description, Finding, sections
 from tessera.landing.lifecycle.attached_files import AttachedFile
 from tessera.queue.models import Note, Question
 from tessera.repository.agent_rules.project_rules import ProjectRules, Rule
-from tessera.team.agents import reviewer
+from tessera.repository.config import Workspace
+from tessera.repository.git.worktrees import TaskBranch
+from tessera.team.agents import prompts, reviewer
 from tests.support.team.agent_dialogue import answer
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.landings import files, finish, predicates
@@ -177,3 +179,43 @@ def test_a_person_sees_the_answers_and_the_evidence_and_their_comments_are_kept(
     workers.land()
 
     assert predicates(project)[0]["approvals"][0]["comment"] == "Until May.\nport:1: Odd."
+
+
+@pytest.mark.external
+def test_a_sandboxed_reviewer_gets_the_proof_the_attachments_and_a_reused_installation(
+    project: Project, workers: Workers
+) -> None:
+    project.commit("app", "broken")
+    project.commit(".gitignore", "node_modules")
+    script = """prompt=$(cat); id=$(echo "$prompt" | grep -o 'rv_[0-9a-f]*' | tail -n 1)
+    seen=$(cat node_modules/id $(echo "$prompt" | sed -n 's/^- crash.log: //p') < /dev/null)
+    printf '{"review": "%s", "decision": "approve", "comment": "%s"}' $id "$seen" """
+    workers.sandbox = {}
+    workers.workspace = {"install": "mkdir node_modules; date +%s%N | tr '\\n' ' ' > node_modules/id"}
+    workers.sections["review"] = {"command": script}
+    comments = []
+    for name in ("one", "two"):  # both start from the same manifests
+        proof = f"cat app; grep -q {name} app"
+        finish(project, {name: {"app": name}}, briefs={name: proofs.added_to({}, proof)})
+        attachments.send(project.store, name, [attachments.file_with("crash.log", b"KeyError")])
+        workers.land()
+        comments.append(review_in(project.store.code_change(name).rounds[-1].landing).verdict.comment)
+
+    assert re.fullmatch(r"\d+ KeyError", comments[0])
+    assert comments[0] == comments[1]
+    entries = project.store.transcript("one").entries
+    prompt = "".join(entry.text for entry in entries if entry.kind == "prompt")
+    assert "must fail without the change, and pass with it:\n\n    cat app; grep -q one app" in prompt
+    assert "fails without the change\n\n```\nbroken\n```" in prompt
+    assert "passes with the change\n\n```\none\n```" in prompt
+
+
+@pytest.mark.parametrize("has_dependencies", [True, False])
+def test_a_reader_gets_one_statement_about_the_dependencies(has_dependencies: bool) -> None:
+    notes = prompts.missing_setup(Workspace(install="make deps"), has_dependencies=has_dependencies)
+    place = TaskBranch(path="/copy", branch="", base="")
+    rules = prompts._on_snapshot(Snapshot("/checkout", ".", 0, ()), place, prompts.FOR_AGENTS)
+
+    statements = re.findall(r"dependencies[^.]*", " ".join([*notes, rules]))
+
+    assert statements == [f"dependencies are {'' if has_dependencies else 'not '}installed"]

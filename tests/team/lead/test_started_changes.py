@@ -5,6 +5,8 @@ import re
 
 import pytest
 
+from tessera.changes.git_history.landed import Verdict
+from tessera.team.lead import change_reports
 from tests.support.team.agent_dialogue import prompts
 from tests.support.team.started_team import SCRIPTED, continued_as, critic_in
 from tests.support.waiting import until
@@ -132,7 +134,7 @@ def test_a_reviewers_findings_go_back_to_the_authors_conversation(team, project,
 def test_after_a_repair_the_reviewer_gets_the_summary_of_the_whole_change(team, critic):
     team.set_up(SCRIPTED, critic, landing=LANDING)
     lead = team.lead()
-    steps = ["write a a", "break broken", "report done Adds a.", "fix report done Repaired."]
+    steps = ["write a a", "break broken", "report done Adds a.", "fix report done Adds a. It is intact."]
 
     lead.result(lead.change(*steps, to="scripted", review="critic"))
 
@@ -190,8 +192,12 @@ def test_the_user_sees_the_diff_and_only_they_can_approve_it(team, project):
     lead.kill()
     team.end_supervisor()
 
-    project.run("answer", task_id, "approve")
+    project.run("answer", task_id, "approve", "-m", "Until May.")
     until(lambda: project.files() == ["README", "a"], 60)
+    until(lambda: project.store.code_change(task_id).change.landed)
+    found = project.store.code_change(task_id)
+    lines = change_reports.of_landing(found, found.change.landed, Verdict(found.change.commit))
+    assert "comment on their approval:\n> Until May." in "\n".join(lines)
 
 
 def test_a_change_is_no_unread_result_until_it_has_ended(team, project):

@@ -66,8 +66,9 @@ def sections(description: Description) -> list[str]:
     parts = [
         description.team_prompt,
         description.title and f"# Your task: {description.title}",
-        description.request,
         earlier and quoted("This follows earlier requests, whose work your worktree has:", earlier),
+        earlier and "The new request:",
+        description.request,
         *description.corrections,
         *(instructions_text(text) for text in description.instructions),
         *map(message_text, description.messages),
@@ -141,13 +142,14 @@ def _result(task: Needed) -> str:
 def _rules(rules: ProjectRules) -> Iterator[str]:
     for rule in rules.quoted:
         yield quoted(f"# The project's rules in {one_line(rule.path)}", rule.text.strip("\n"))
-    lines = [
-        rules.omitted and f"These also apply, but were left out for their size: {_paths(rules.omitted)}",
-        rules.elsewhere and f"These apply only to certain other files: {_paths(rules.elsewhere)}",
-    ]
-    if any(lines):
-        advice = f"Read them with `git show {rules.commit[:12]}:PATH`."
-        yield "# Further rules of the project\n\n" + "\n".join([*filter(None, lines), advice])
+    lines = []
+    if rules.omitted:
+        lines.append(f"These also apply, but were left out for their size: {_paths(rules.omitted)}")
+    if rules.elsewhere:
+        lines.append(f"These apply only to certain other files: {_paths(rules.elsewhere)}")
+    if lines:
+        lines.append(f"Read them with `git show {rules.commit[:12]}:PATH`.")
+        yield "# Further rules of the project\n\n" + "\n".join(lines)
 
 
 def _paths(paths: Iterable[str]) -> str:
