@@ -60,7 +60,7 @@ def test_files_efforts_and_shares(program: str, how: str) -> None:
         def script() -> Steps:
             prompt = "\n".join(model.turns[-1].prompts)
             review = re.findall(r'\{"review": "([^"]+)"', prompt)
-            found = re.search(r"- /home/ann/app\.log: (\S+)", prompt)
+            found = re.search(r"- /data/ann/app\.log: (\S+)", prompt)
             seen["reviewer" if review else "author"] = (yield read(program, found[1])) if found else prompt
             if review:
                 yield Say(json.dumps({"review": review[-1], "decision": "approve", "comment": "Good."}))
@@ -76,7 +76,7 @@ def test_files_efforts_and_shares(program: str, how: str) -> None:
             return Call("Write" if program == "claude" else "write", {name: path, "content": "fixed\n"})
 
         model.script = script
-        file = attachments.file_with("/home/ann/app.log", b"the disk was full\n")
+        file = attachments.file_with("/data/ann/app.log", b"the disk was full\n")
         with tessera.open(str(home.project / "tessera.db")) as store:
             store.define_queue("tasks")
             brief = with_assignment({"do": "Fix the crash"}, Assignment(attachments=(file.attachment,)))

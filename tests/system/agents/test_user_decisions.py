@@ -251,3 +251,23 @@ def test_opencodes_plan_agent(lead):
     assert lead.mode()
     lead.terminal.press_until("Tab", "Build ·")
     assert not lead.mode()
+
+
+@pytest.mark.slow
+def test_the_user_allows_a_file_from_outside_the_checkout(lead):
+    mock = lead.home.write("mock.png", "image")
+    lead.start("claude")
+    arguments = {"text": "Compare the page", "worktree": "read", "files": [str(mock)], "effort": "low"}
+    result = lead.turn(Call("delegate", arguments))
+
+    assert str(mock) in lead.terminal.until(DIALOG)
+    lead.model.script = say("It matches.")
+    lead.terminal.press_until("Right", "◯ allow")
+    lead.terminal.press_until("Down", "\u276f ◯ allow")
+    lead.terminal.press_until("Space", "▸ allow")
+    lead.terminal.press_until("Down", "\u276f Accept")
+    lead.terminal.close_dialog("Enter", DIALOG)
+
+    assert f"Attached:\n> {mock}" in result()
+    lead.terminal.wait(lambda: lead.model.conversation("# Attached files"), "the agent to start")
+    assert lead.model.conversation("# Attached files")[0].document["output_config"]["effort"] == "low"

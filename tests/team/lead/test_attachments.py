@@ -2,6 +2,7 @@
 
 import os
 import re
+from base64 import b64encode
 from types import SimpleNamespace
 
 import pytest
@@ -48,6 +49,19 @@ def test_the_last_version_of_each_file_follows_a_retry(store):
     assert attachments.without_files(store.task_messages(retry)) is None
 
 
+def test_files_are_exported_and_erased_with_their_task(store, tmp_path):
+    file = attachments.file_with("log", b"private" * 30_000)
+    attachments.send(store, "t", [file])
+
+    with tessera.open(tmp_path / "copy.db") as copy:
+        copy.import_lines(store.export())
+        assert attachments.received_by(copy, "t") == [file]
+    store.cancel("t")
+    store.erase_tasks(["t"])
+
+    assert not any(b64encode(b"private" * 3) in path.read_bytes() for path in tmp_path.glob("own.db*"))
+
+
 def test_an_agent_waits_for_its_files_and_never_starts_without_them(store):
     file = attachments.file_with("log", b"text")
     assignment = Assignment(attachments=(file.attachment,))
@@ -60,7 +74,7 @@ def test_an_agent_waits_for_its_files_and_never_starts_without_them(store):
 
 def test_one_dialog_asks_about_all_files_and_its_reply_allows_no_others(store):
     session = SimpleNamespace(name="lead", store=lambda: store, terminal=lambda: Terminal(80, 24, 10))
-    paths = ["/home/ann/a.png", "/home/ann/b\n.png"]
+    paths = ["/data/ann/a.png", "/data/ann/b\n.png"]
     with pytest.raises(outside_files.DialogNeeded) as needed:
         outside_files.require_consent(session, Caller(takes_forms=True), paths, "Compare")
     ((key, form),) = needed.value.forms.items()
@@ -69,10 +83,10 @@ def test_one_dialog_asks_about_all_files_and_its_reply_allows_no_others(store):
         caller = Caller(takes_forms=True, replies={key: FormReply("accept", {"answer": answer})})
         return outside_files.require_consent(session, caller, paths, "Compare")
 
-    assert form["message"] == "/home/ann/a.png\n/home/ann/b\\n.png"
+    assert form["message"] == "/data/ann/a.png\n/data/ann/b\\n.png"
     assert call("allow") is None
     with pytest.raises(outside_files.DialogNeeded):
-        call("allow", ["/home/ann/other.png"])
+        call("allow", ["/data/ann/other.png"])
     with pytest.raises(Forbidden, match="has refused"):
         call("refuse")
     with pytest.raises(Forbidden, match="must first allow"):
