@@ -170,10 +170,10 @@ def test_the_gates_compare_the_tests_during_the_review(project, workers, tmp_pat
     Reviewer(
         workers,
         tmp_path,
-        f"until test $(wc -l < {tmp_path}/check.passed) = 3; do sleep 0.05; done; {APPROVE}",
+        f"until test $(wc -l < {tmp_path}/check.passed) = 4; do sleep 0.05; done; {APPROVE}",
     )
     finish(project, {"one": {"code.py": "", "test_files.py": TESTS + "    def test_more(self): pass"}})
 
     assert "landed: Do one" in workers.land(check=check.command, gates=True)
 
-    assert check.runs == 3  # the change, the target, and the old tests on the new code
+    assert check.runs == 4  # the change, the target, and each side's tests on the other's code

@@ -239,7 +239,7 @@ def test_a_pull_request_is_held_before_the_push(project: Project, make_team: Cal
     script = prepare(project, HIDDEN["first test"][1])
     workers = ForgeWorkers(project, make_team("github", protected=False))
     workers.landing |= {"gates": True, "check": PYTEST}
-    workers.task("a", f"{script}; {BREAK}", "sed -i s/30/20/ shop.py")
+    workers.task("a", f"{script}; {BREAK}", "sed -i s/30/20/ shop.*")
 
     workers.reach("a", "CI")
 

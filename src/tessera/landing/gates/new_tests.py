@@ -153,7 +153,7 @@ _WITHOUT: Final[dict[Status | None, Without]] = {Status.FAILED: Without.FAILS, S
 
 def _statuses(result: CheckResult) -> dict[str, Status]:
     """Return the result for each name. A test fails if it does in any of its environments."""
-    statuses = {}
+    statuses: dict[str, Status] = {}
     for status in (Status.SKIPPED, Status.PASSED, Status.FAILED):
         statuses |= dict.fromkeys(result.named(status), status)
     return statuses
