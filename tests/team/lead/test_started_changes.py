@@ -141,7 +141,7 @@ def test_after_a_repair_the_reviewer_gets_the_summary_of_the_whole_change(team, 
     reviews = (team.sessions / "reviews").read_text()
     summaries = re.findall(r"author's summary\s+```(.*?)```", reviews, re.S)
     assert ["Adds a." in each for each in summaries] == [True, True]
-    assert re.search(r"because it has failed in the merge queue: .*test ! -e broken", reviews)
+    assert re.search(r"because it has failed in the merge queue\.\s+.*test ! -e broken", reviews)
 
 
 def test_a_second_review_has_the_whole_summary_and_explains_the_deleted_files(team, project, critic):
