@@ -240,7 +240,7 @@ def test_subtasks_and_follow_ups_land_as_one_reviewed_commit(project, cli, make_
         settings["forge"] = forge | {"poll_seconds": 2, "pull_requests": {"merge": True}}
         settings["landing"]["push"] = "origin"
     project.write_config(**settings)
-    project.env["SCRIPTED_STEPS"] = "sh echo repaired >> a"
+    project.env["SCRIPTED_STEPS"] = "sh echo repaired >> a\nreport done Adds all of a."
     children = json.dumps([{"brief": {"do": "> write part 1"}}])
     split = f"{shlex.join(TESSERA)} split $TESSERA_TASK_ID $TESSERA_FENCING_TOKEN {shlex.quote(children)}"
     start = project.git("rev-parse", "main")
@@ -276,7 +276,7 @@ def test_subtasks_and_follow_ups_land_as_one_reviewed_commit(project, cli, make_
     assert refusal.startswith("refused: ")
     assert "Not needed." in refusal
     assert project.git("log", "--format=%H %s", f"{start}..main").removesuffix(" (#1)") == f"{commit} Add a"
-    assert "Drafted.\n\nRevised." in project.git("log", "-1", "--format=%b", commit)
+    assert project.git("log", "-1", "--format=%b", commit).startswith("Adds all of a.\n\nTask: ")
     assert project.git("show", "--format=", "--name-only", commit).split() == ["a", "part"]
     assert project.git("show", f"{commit}:a").split() == ["more", *["repaired"] * (1 + has_forge)]
     cli.run("verify", commit, "--receipts")

@@ -52,6 +52,7 @@ _STATED_TRAILER: Final = re.compile(
 _TRAILER_BLOCK: Final = re.compile(r"\n\n(?:[\w-]+: .*\n?)+\Z")
 RESOLVES_CONFLICTS: Final = "resolve conflicts"  # the purpose of a pull request's round
 HAS_CONFLICTS: Final = "has_conflicts"  # in the merge worker's checkpoint: the next round only resolves them
+_OBJECTIONS: Final = (Cause.REVIEWER, Cause.PERSON, Cause.REDO)
 _WITHOUT_AGENT: Final = (Cause.TAKE_OVER, Cause.HAND_BACK)
 
 
@@ -250,12 +251,13 @@ def _contribution(store: Tessera, found: StoredChange, of_round: Round) -> Contr
     # By giving a subject, an agent corrects the message even in a round that describes no code.
     if is_aside and not subjects_in(summary):
         summary = ""
+    is_outdated = cause in _OBJECTIONS and not is_aside  # no summary is better than a rejected one
     return Contribution(
         *((saved.program, saved.model) if saved else _named_in(output)),
         summary,
         is_repair=cause not in (None, Cause.REDO),
         message=output.get("message", ""),
-        is_whole=bool(cause) and (not is_aside or _has_body(summary)),
+        is_whole=bool(cause) and (_has_body(summary) or is_outdated),
     )
 
 

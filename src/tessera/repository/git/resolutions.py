@@ -9,9 +9,9 @@ Why: docs/decisions/evidence.md
 
 from __future__ import annotations
 
+import hashlib
 import posixpath
 import re
-import secrets
 import tempfile
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
@@ -154,7 +154,7 @@ def _resolved_regions(git: Git, path: str, versions: _Region, text: bytes) -> tu
     regions: dict[bytes, _Region] = {}
 
     def placeholder(match: re.Match[bytes]) -> bytes:
-        line = secrets.token_hex().encode()
+        line = hashlib.sha256(b"%d %s" % (match.start(), match[0])).hexdigest().encode()
         regions[line] = _Region(*match.groups())
         return line + b"\n"
 
