@@ -96,7 +96,7 @@ def test_both_are_told_of_an_ignored_file_that_the_task_names(team, project):
     assert "because git ignores them:\n- .plans/cove.md\nIf" in answer
     assert "copied" not in project.files()
     assert ".plans/cove.md (ignored by git)" in reader
-    assert "run the project's setup command: `echo installed`" in reader
+    assert "If you need them, run: `echo installed`" in reader
 
 
 def test_a_change_is_not_done_while_an_edit_of_the_users_is_in_its_way(team, project):
