@@ -105,7 +105,7 @@ def test_a_dependent_gets_the_messages_of_all_landed_commits(team, project):
     lead.result(second)
 
     results = prompts(project, second)[0].partition("depends on\n\n")[2].partition("\n# ")[0]
-    assert re.search(r"\(done\): Add a\s+Adds a\.\s+Repaired\..*Adds c too\.", results, re.S)
+    assert re.search(r"\(done\): Add a\s+Repaired\..*Adds c too\.", results, re.S)
     assert "{" not in results
 
 

@@ -30,7 +30,8 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_pages
 from tessera.core.text.safe_text import one_line, shortened
-from tessera.landing.lifecycle import agent_checkpoint, checkpoint, held_change, round_start
+from tessera.landing.dependencies import round_start
+from tessera.landing.lifecycle import agent_checkpoint, checkpoint, held_change
 from tessera.landing.lifecycle.commit_message import summary_of, trailers_of
 from tessera.landing.lifecycle.outcomes import NeedsChanges
 from tessera.landing.lifecycle.work import fitted, work_in

@@ -23,8 +23,9 @@ from tessera.changes.stored import INTENDED_FAILURE, MERGES_BASE, REMOVES_FILES,
 from tessera.changes.usage import used_by
 from tessera.core.limits import CHECKPOINT_BYTES_MAX
 from tessera.core.text.safe_text import visible
+from tessera.landing.dependencies import round_start
 from tessera.landing.gates.inspection import Inspection
-from tessera.landing.lifecycle import commit_message, delivery, held_change, other_clones, round_start
+from tessera.landing.lifecycle import commit_message, delivery, held_change, other_clones
 from tessera.landing.lifecycle.agent_checkpoint import Checkpoint, Committed, Query, Reported, Working
 from tessera.landing.lifecycle.commit_message import (
     INTERIM_SUBJECTS,
