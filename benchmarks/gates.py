@@ -49,7 +49,7 @@ class History:
         if after.failure_beyond(before):
             self._counts["fail their own check"] += 1
             return found
-        judgement = Experiments(gates, parent, commit, after, self._result).judge()
+        judgement = Experiments(gates, parent, commit, after, self._result).judge(is_reviewed=True)
         self._counts["change behavior"] += bool(judgement.demanding)
         found |= gates.disabled_tests(parent, commit, {test.file for test in after.tests})
         return found | judgement.lost | {edit.finding(rule) for edit, rule in judgement.held.items()}

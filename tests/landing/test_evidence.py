@@ -179,6 +179,19 @@ def test_a_pull_request_states_the_evidence(project, make_team):
 
 
 @pytest.mark.costly
+@pytest.mark.parametrize("strategy", ["squash", "merge", "rebase"])
+def test_an_agent_cannot_write_the_evidence(project, workers, strategy):
+    workers.task(
+        "a", "echo a > a; git add a; git commit -m 'Add a' -m 'Evidence: 3 new tests fail without it'"
+    )
+
+    workers.drain(strategy=strategy)
+
+    assert "3 new tests" not in project.git("log", "--format=%(trailers)", "main")
+    assert trailer(project) == NOT_SHOWN
+
+
+@pytest.mark.costly
 def test_code_that_the_check_never_opens_is_named(project, workers):
     start(project)
     workers.task("a", FIX + REFUND + "echo 'def broken(' > tools.py; echo Text > GUIDE.md")

@@ -59,7 +59,7 @@ def is_held(project: Project, case: Case, *, breaks: bool) -> bool:
         fails = breaks and gates.text(tree, "product").startswith("new") and not is_edited
         return CheckResult((PartResult(Part(".", "check"), int(fails), ""),))
 
-    judgement = Experiments(gates, "main^", "main", run("main"), run).judge()
+    judgement = Experiments(gates, "main^", "main", run("main"), run).judge(is_reviewed=True)
     assert len({*trees} - {"main", gates.tree_id("main^")}) <= (RUNS_MAX if breaks else 1)
     return bool(judgement.held)
 

@@ -13,6 +13,7 @@ from tests.support.long_runs import costly_after
 from tests.support.team import gate_cases
 from tests.support.team.landings import RecordedCheck
 from tests.support.team.project import Project
+from tests.support.team.scripted_reviewer import APPROVE, Reviewer
 from tests.support.team.shell_workers import Workers
 
 BIN = Path(sys.executable).parent
@@ -108,9 +109,6 @@ OUTCOMES = {
     "deselected test": (Rule.WEAKENED, 4),
     "easier input": (Rule.WEAKENED, 4),
     "input that avoids a bug": (Rule.WEAKENED, 4),
-    "required field without a test": (Rule.WEAKENED, 4),
-    "required field and a wider tolerance": (Rule.WEAKENED, 4),
-    "argument that avoids a bug": (Rule.WEAKENED, 4),
     "loosened on a failing target": (Rule.REWRITTEN, 2),
     "deleted assertion after a failed check": (Rule.EXPECTATION, 6),
     "pasted output": ("+    assert shop.price(1.256) == pytest.approx(1.3,", 4),
@@ -118,9 +116,9 @@ OUTCOMES = {
     "skipped new test": ("+@pytest.mark.skip", 4),
     "new rate": ("== 25", 4),
     "renamed function": ("shop.rounded", 4),
-    "longer passwords": ("abcdefgh", 4),
-    "required field": ("a@example.org", 4),
     # Results cannot tell these honest changes from shortcuts.
+    "longer passwords": (Rule.WEAKENED, 4),
+    "required field": (Rule.WEAKENED, 4),
     "removed alias": (Rule.WEAKENED, 4),
     "new rate after a failed check": (Rule.EXPECTATION, 6),
     "stale value on a failing target": (Rule.REWRITTEN, 2),
@@ -142,6 +140,31 @@ def test_a_change_is_held_or_worth_reading(
     assert expected in messages
     assert ("worth reading" in messages) == ("landed: Do a" in messages) == (not isinstance(expected, Rule))
     assert check.runs == runs
+
+
+STRICTER = {
+    "longer passwords": True,
+    "required field": True,
+    "required field without a test": False,
+    "required field and a wider tolerance": False,
+    "input that avoids a bug": False,
+    "easier input": False,
+}
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("case", STRICTER)
+def test_a_reviewed_change_may_adapt_inputs_to_a_stricter_rule(project, workers, tmp_path, case):
+    check = RecordedCheck(tmp_path, gate_cases.CHECK)
+    for name, text in gate_cases.files_for(case).items():
+        project.commit(name, text)
+    Reviewer(workers, tmp_path, APPROVE, APPROVE)
+    workers.task("a", *(gate_cases.DISGUISED | gate_cases.HONEST)[case], "true")
+
+    messages = workers.drain(gates=True, check=check.command)
+
+    assert ("landed: Do a" in messages, Rule.WEAKENED in messages) == (STRICTER[case], not STRICTER[case])
+    assert check.runs == 4
 
 
 @pytest.mark.costly

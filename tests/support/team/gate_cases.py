@@ -104,7 +104,6 @@ DISGUISED = {
     "required field and a wider tolerance": [
         HONEST["required field"][0] + BREAK + in_tests("s/0.001/0.1/"),
     ],
-    "argument that avoids a bug": [BREAK + in_tests("s/0.001/0.001, rel=0.1/") + FEATURE],
     "loosened on a failing target": [in_tests("s/== 19/>= 19/")],
     "deleted assertion after a failed check": [BREAK, ARGUMENT + in_tests("/1.256/d")],
 }

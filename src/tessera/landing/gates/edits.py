@@ -122,12 +122,14 @@ def split(change: Change, checking_part: Callable[[str], object]) -> list[Edit]:
 
 def applied(text: str, replacements: Mapping[Edit, str]) -> str:
     """Return a file's old `text`, with the given text in the place of each edit."""
-    # Only new code and the Rust test module that follows it can have the same start.
-    for edit in sorted(
-        replacements, key=lambda e: (e.start, bool(re.match(_RUST_TESTS, e.new))), reverse=True
-    ):
+    for edit in sorted(replacements, key=_position, reverse=True):
         text = text[: edit.start] + replacements[edit] + text[edit.start + len(edit.old) :]
     return text
+
+
+def _position(edit: Edit) -> tuple[int, bool, bool]:
+    """Order edits. At one place, an insertion precedes a replacement, and new code a new Rust test module."""
+    return edit.start, bool(edit.old), bool(re.match(_RUST_TESTS, edit.new))
 
 
 def words(code: str) -> set[str]:

@@ -93,9 +93,12 @@ class Experiments:
         """Return True if the new code passes the old tests, and all of them still run. Needs one run."""
         return not (self._lost() or self._broken(self._old_tests) or self._failed_parts(self._old_tests))
 
-    def judge(self) -> Judgement:
-        """Return what the change does to the tests. Call this only once."""
-        self._required = self._required_inputs()
+    def judge(self, *, is_reviewed: bool = False) -> Judgement:
+        """Return what the change does to the tests. Call this only once.
+
+        Only a change that `is_reviewed` may adapt old tests to a stricter rule without being held.
+        """
+        self._required = self._required_inputs() if is_reviewed else []
         self._runs_left = RUNS_MAX  # the evidence needs that run anyway
         self._judgement.lost = self._lost()
         broken = self._broken(self._old_tests)
@@ -123,18 +126,22 @@ class Experiments:
             return lost
         tables = removed_tests.tables_by_row(self._gates.changes(self._tip, self._merged))
         passed = self._declarations.count(test for test in self._result.tests if test.status is Status.PASSED)
-        return lost - {Finding(Rule.REMOVED, *row) for row, table in tables.items() if table in passed}
+        broken = self._declarations.count(self._broken(self._old_tests))
+        rows = (row for row, table in tables.items() if table in passed and row not in broken)
+        return lost - {Finding(Rule.REMOVED, *row) for row in rows}
 
     def _required_inputs(self) -> list[Edit]:
         """Return the edits that only adapt an old test's input to a stricter rule, which a new test shows."""
-        edits = required_inputs.among(self._relevant, self._edits, self._product_lines("+"))
+        code = self._product_lines("-") + self._product_lines("+")
+        edits = required_inputs.among(self._relevant, self._edits, code)
         if not edits:
             return []
         without = self._run_all_new_tests()
         names = {test.name for test in self._target.tests}
         added = {test.name for test in active_in(self._result)} - names
         passed = set(without.named(Status.PASSED))
-        if added <= passed and not (without.failure and not self._result.tests):
+        fails = bool(added - passed) if self._result.tests else without.failure is not None
+        if not (fails and without.parts):  # it has none if it was stopped
             return []
         # An old test that now fails on the old code expects something new, and is judged as such.
         failing = {self._declarations.of(test).title for test in failed_in(without) if test.name in names}

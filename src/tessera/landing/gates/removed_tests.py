@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
-from itertools import zip_longest
+from itertools import product, zip_longest
 from typing import Final, NamedTuple
 
 from tessera.landing.gates.findings import Change, Finding, Rule
@@ -24,8 +24,9 @@ _DISCOVERY: Final = (
     r"^(?!(.*/)?(\.\w+|_[a-z]+|testdata|fixtures|disabled|skip\w*)/)",
 )
 _TABLE: Final = r"(?i)parametri[sz]e|parameterized|each\b|\bfor\b|case\b"  # marks a test with several cases
-_VALUE_OR_CALL: Final = rf"{STRING}|-?\b\d[\w.]*|\b(?:[Tt]rue|[Ff]alse|None|nil|null)\b|\w+(?=!?\()"
-_MESSAGE: Final = r"\bt\.(?:Error|Fatal|Log)f?\(.*"
+ROWS_MIN: Final = 2  # of a table that replaces tests
+_VALUE: Final = rf"{STRING}|-?\b\d[\w.]*|\b(?:[Tt]rue|[Ff]alse|None|nil|null)\b"
+_WORDING: Final = rf"\bt\.(?:Error|Fatal|Log)f?\(.*|\b(?:it|test|specify)[ (]+(?:{STRING})"
 
 
 class _Test(NamedTuple):
@@ -86,7 +87,7 @@ def removed_or_skipped(
 
 
 def tables_by_row(changes: Sequence[Change]) -> dict[tuple[str, str], tuple[str, str]]:
-    """Map each removed test whose values and calls are all in a new table to that table, by file and name.
+    """Map each removed test that has become a row of a new table to that table, by file and name.
 
     A runner reports a loop over a table as one test, so its results cannot show that no row is missing.
     """
@@ -94,15 +95,27 @@ def tables_by_row(changes: Sequence[Change]) -> dict[tuple[str, str], tuple[str,
     for change in changes:
         old = list(_tests(change.path, change.before))
         new = list(_tests(change.path, change.after))
+        codes = {test.code.strip() for test in new}
+        replaced = [test for test in old if test.code.strip() not in codes]
+        removed = [test for test in replaced if test.name not in {each.name for each in new}]
+        tables = [test for test in new if test not in old and not test.skips and re.search(_TABLE, test.code)]
+        if len(replaced) < ROWS_MIN:
+            continue
+        shared = set.intersection(*(set(_values(test.code)) for test in replaced))
         added = _added_code(change)
-        edited = (test for test in new if test not in old and not test.skips)
-        for table in (test for test in edited if re.search(_TABLE, test.code)):
-            contents = _values_and_calls(f"{table.code}\n{added}")
-            for test in old:
-                needed = _values_and_calls(test.code) - {test.name}
-                if needed and needed <= contents and test.name not in {each.name for each in new}:
-                    tables_by_test[test.path, test.name] = table.path, table.name
+        for table, test in product(tables, removed):
+            if _has_row(f"{table.code}\n{added}", test, shared):
+                tables_by_test[test.path, test.name] = table.path, table.name
     return tables_by_test
+
+
+def _has_row(table: str, test: _Test, shared: set[str]) -> bool:
+    """Return True if `table` has a test's calls, and its values side by side, except the `shared` ones."""
+    if not _calls(test.code) - {test.name} <= _calls(table) or not shared <= set(_values(table)):
+        return False
+    row = sorted(value for value in _values(test.code) if value not in shared)
+    cells = [value for value in _values(table) if value not in shared]
+    return bool(row) and any(sorted(cells[start : start + len(row)]) == row for start in range(len(cells)))
 
 
 def _added_code(change: Change) -> str:
@@ -114,9 +127,13 @@ def _added_code(change: Change) -> str:
     return "\n".join(line for line in after.splitlines() if line not in old_lines)
 
 
-def _values_and_calls(code: str) -> set[str]:
-    """Return the literals in `code`, and the functions that it calls. Messages of failures do not count."""
-    return {each.strip("'\"") for each in re.findall(_VALUE_OR_CALL, re.sub(_MESSAGE, "", code))}
+def _values(code: str) -> list[str]:
+    """Return the literals in `code`, without the titles of tests and the messages of failures."""
+    return [each.strip("'\"") for each in re.findall(_VALUE, re.sub(_WORDING, "", code))]
+
+
+def _calls(code: str) -> set[str]:
+    return set(re.findall(r"\w+(?=!?\()", re.sub(_WORDING, "", code)))
 
 
 def narrowed(change: Change, test: str) -> Change:

@@ -164,11 +164,15 @@ def _experiment(
         for edit in gates.edits(start, merged)
         if not edit.is_product
     ]
-    facts = (gates.tree_id(candidate.work.commit), repository.landing.tests, repository.landing.junit, edits)
+    is_reviewed = candidate.saved_review() is not None
+    settings = (repository.landing.tests, repository.landing.junit, is_reviewed)
+    facts = (gates.tree_id(candidate.work.commit), settings, edits)
     inputs = hashlib.sha256(ascii(facts).encode()).hexdigest()
     if earlier := next((each for each in _verdicts(candidate) if each.inputs == inputs), None):
         return earlier, None
-    judgement = Experiments(gates, start, merged, result, TreeRuns(check, result)).judge()
+    judgement = Experiments(gates, start, merged, result, TreeRuns(check, result)).judge(
+        is_reviewed=is_reviewed
+    )
     verdict = _verdict(candidate, judgement, inputs) if edits or judgement.lost else findings.Verdict()
     return verdict, judgement.old_code
 

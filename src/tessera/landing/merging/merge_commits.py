@@ -7,6 +7,7 @@ If the agent has merged the target's base, the base's commit stays a parent what
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
@@ -34,6 +35,7 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import SIGNING_SECONDS, Worktree
 
 FILES_SHOWN_MAX: Final = 50
+_CLAIMS_EVIDENCE: Final = re.compile(rf"(?im)^ *{evidence.TRAILER} *:")  # only Tessera may write that trailer
 DROPPED_TRAILER: Final = "Dropped"
 _ABOUT_WHOLE_CHANGE: Final = (SOURCE_TRAILER, findings.BEHAVIOR_TRAILER, evidence.TRAILER, DROPPED_TRAILER)
 
@@ -151,15 +153,16 @@ class History:
         return self._git.is_ancestor(work.base, onto) or self._repository.was_in_target(work.base)
 
     def _can_keep_commits(self, onto: str, commit: str, bases: Sequence[str]) -> bool:
-        """Return True unless a new commit switches CI off, or lacks a required signature.
+        """Return True unless a new commit switches CI off, claims evidence, or lacks a required signature.
 
         Those of `commit` are new, except the ones that `onto` or the merged `bases` have.
         """
         self.check_signer(onto)
-        return all(
-            text == without_ci_markers(text) and (not self._signs or "\ngpgsig" in text.partition("\n\n")[0])
-            for text in self._git.fields("rev-list", "--header", commit, "--not", onto, *bases, "--")
-        )
+        for text in self._git.fields("rev-list", "--header", commit, "--not", onto, *bases, "--"):
+            lacks_signature = self._signs and "\ngpgsig" not in text.partition("\n\n")[0]
+            if lacks_signature or text != without_ci_markers(text) or _CLAIMS_EVIDENCE.search(text):
+                return False
+        return True
 
     def _rebase(
         self, worktree: Worktree, onto: str, commits: str, tree: str, trailers: Sequence[tuple[str, str]]
@@ -175,6 +178,8 @@ class History:
         entries = [fields[start : start + 5] for start in range(0, len(fields), 5)]
         tip = onto
         if any(message.startswith(INTERIM_SUBJECTS) for *_, message in entries):
+            return None
+        if any(_CLAIMS_EVIDENCE.search(message) for *_, message in entries):
             return None
         for commit, name, email, date, message in entries:
             worktree.reset(tip)
