@@ -283,7 +283,9 @@ class History(ForgeWorkers):
             task_id, branch = prompt.partition("\n")[0].split()  # each round has its own branch
             words = re.findall(r"\[word \d+]", prompt)
             assert ("EVIL" in prompt, len(words)) == (False, len(set(words))), prompt
-            approvals.update({(word, branch) for word in words if self.words[word][0] > max(ISSUES)})
+            current = re.sub(r"# Earlier findings.*(\n+(- |  ).*)*", "", prompt)
+            on_pulls = (word for word in words if word in current and self.words[word][0] > max(ISSUES))
+            approvals.update({(word, branch) for word in on_pulls})
             texts = {*words, *re.findall(r"Version \d+", prompt)}
             earlier = seen.setdefault(self.store.code_change(task_id).change.change_id, set())
             assert texts - earlier or "new since your work" not in prompt, prompt

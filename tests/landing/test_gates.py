@@ -131,7 +131,7 @@ def test_runs_are_not_repeated_and_new_tests_need_none(
 
     assert Rule.WEAKENED in answer(project, "a", "allow")
     assert "landed: Do a" in workers.drain(gates=True, check=check)
-    assert runs.read_text() == "xx"
+    assert runs.read_text() == "xxx"  # each merged state, and the evidence for "a" on the moved target
 
 
 @pytest.mark.usefixtures("value")

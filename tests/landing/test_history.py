@@ -60,7 +60,13 @@ def test_the_message_has_the_title_the_summary_and_trailers(
     assert project.git("log", "-1", "--format=%b", "main").startswith(summary)
     trailers = project.git("log", "-1", "--format=%(trailers:only)", "main").splitlines()
     source = [] if strategy == "merge" else [f"Source-Commit: {project.outputs('a')[0]['commit']}"]
-    assert trailers == ["Task: a", "Agent: sh", "Model: small-1", *source]
+    assert trailers == [
+        "Task: a",
+        "Agent: sh",
+        "Model: small-1",
+        "Evidence: No test shows this change",
+        *source,
+    ]
 
 
 def test_a_rebase_keeps_the_messages_and_authors_of_the_agents_commits(

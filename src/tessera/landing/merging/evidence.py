@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -18,6 +19,7 @@ import msgspec
 from tessera.changes.change import Cause
 from tessera.changes.evidence import TESTS_KEY, Evidence, Origin, Tests, Without, evidence_in
 from tessera.core.documents import lenient
+from tessera.core.errors import StaleLease
 from tessera.landing.gates import new_tests
 from tessera.landing.gates.declarations import names_in
 from tessera.landing.gates.experiments import OldCodeRun
@@ -81,8 +83,10 @@ class Span:
     def save(self, candidate: Candidate, tests: tuple[Tests, ...]) -> bool:
         """Save a branch's evidence. Return True if its commit needs a new message."""
         saved = candidate.evidence()
-        checkpoint.update(candidate.context, {TESTS_KEY: tests, _TREES_KEY: self._trees})
-        return msgspec.structs.replace(saved, tests=tests).line != saved.line
+        with suppress(StaleLease):  # the merge queue drops it, and lands the rest of its batch
+            checkpoint.update(candidate.context, {TESTS_KEY: tests, _TREES_KEY: self._trees})
+            return msgspec.structs.replace(saved, tests=tests).line != saved.line
+        return False
 
     def _known(self, candidate: Candidate) -> tuple[Tests, ...] | None:
         """Return the evidence from an attempt or a round that had the same files on both sides."""
