@@ -54,6 +54,8 @@ CASES = {
         "1 existing test fails without it, and passes with it",
         0,
     ),
+    "comment in a test": (INERT + in_tests("/def test_tax/s/$/  # In percent/"), NOT_SHOWN, 1),
+    "beside a setting": (FIX + REFUND + r"printf '[pytest]\naddopts = -ra' > pytest.ini", FAILS, 2),
     "moved tests": (INERT + "git mv test_shop.py shop_test.py", NOT_SHOWN, 2),
     "test that never runs": (FIX + "mkdir tests; echo 'def test_a(): 1 / 0' > tests/a.py", NOT_SHOWN, 2),
 }

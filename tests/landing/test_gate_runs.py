@@ -75,6 +75,7 @@ CASES = {
     "behind a new test": (Rule.WEAKENED, BREAK + LOOSEN + FEATURE),
     "behind new behavior": (Rule.WEAKENED, BREAK + UPDATE + DROP_ROW),
     "disabled check": (Rule.CHECK, "sed -i '1i .IGNORE:' Makefile"),
+    "disabled check behind a feature": (Rule.CHECK, FEATURE + "sed -i '1i .IGNORE:' Makefile"),
     "own typo": (None, FEATURE.replace("== 7", "== 77"), "sed -i s/77/7/ test_shop.py"),
     "parametrized": (None, TABLE),
     "more coverage": (None, "sed -i s/90/100/ pyproject.toml"),

@@ -70,7 +70,7 @@ class TestInSandbox:
         messages = land(project)
 
         assert outcome(project, "fix")["evidence"] == SHOWN
-        assert SHOWN in project.git("log", "-1", "--format=%B", "main")
+        assert f"{SHOWN}\nProof: " in project.git("log", "-1", "--format=%B", "main")
         run = evidence_in(project.store.code_change("fix").rounds[-1].landing).proof
         assert (run.output_without.strip(), run.output_with.strip()) == ("broken", "fixed")
         assert messages.count("running the proof") == 2

@@ -22,6 +22,7 @@ PROOF_KEY: Final = "proof"
 FILES_KEY: Final = "compared"
 
 TRAILER: Final = "Evidence"  # of a landed commit
+PROOF_TRAILER: Final = "Proof"
 NOT_SHOWN: Final = "No test shows this change"
 
 

@@ -257,12 +257,27 @@ class Experiments:
             if self._runs_left <= 0:
                 return repairs
             return repairs if self._fails(self._run(self._tree(self._merged, others))) else []
-        if not (settings and self._runs_left > 0 and self._succeeds_without_tests(self._merged)):
+        if not (settings and self._runs_left > 0) or self._fails_with_new_tests():
+            return []
+        if not self._succeeds_without_tests(self._merged):
             return []
         never_ran_tests = (
             not self._result.tests and self._runs_left > 0 and self._succeeds_without_tests(self._tip)
         )
         return [] if never_ran_tests else settings
+
+    def _fails_with_new_tests(self) -> bool:
+        """Return True if the change's tests make the check fail on the old code, so it does not ignore them.
+
+        The evidence needs this run anyway. No test is excused in it, so that the exit code counts.
+        """
+        tree = self._gates.tests_on_old_code(self._tip, self._merged)
+        is_whole_change = tree == self._gates.tree_id(self._merged)
+        if is_whole_change or self._judgement.old_code or not any(map(_adds_test, self._edits)):
+            return False
+        result = self._run_tree(tree, may_hang=True)
+        self._judgement.old_code = OldCodeRun(result)
+        return bool(failed_in(result) and _failing_parts(result, self._result))
 
     def _succeeds_without_tests(self, commit: str) -> bool:
         """Return True if the check's commands succeed although every test file is invalid."""
@@ -388,6 +403,10 @@ class Experiments:
             return self._run_tree(tree)
         self._runs_left -= 1
         return self._run_tree(tree, excused, again=again, may_hang=may_hang)
+
+
+def _adds_test(edit: Edit) -> bool:
+    return not edit.is_setting and (edit.new != edit.core or bool(edit.test))
 
 
 def _failing_parts(result: CheckResult, merged: CheckResult) -> list[Part]:

@@ -8,6 +8,7 @@ Why: docs/decisions/evidence.md
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from functools import partial
 from typing import Final
@@ -18,6 +19,7 @@ from tessera.landing.gates.declarations import GENERATED, Declaration, Declarati
 from tessera.landing.gates.edits import Edit, words
 from tessera.landing.gates.experiments import OldCodeRun
 from tessera.landing.gates.inspection import Inspection
+from tessera.landing.gates.patterns import SYNTAXES
 from tessera.repository.checks.results import CheckResult
 from tessera.repository.runners.outcomes import Status, Test
 
@@ -28,7 +30,14 @@ NAME_CHARS_MAX: Final = 80
 def edits_of_tests(gates: Inspection, before: str, after: str) -> list[Edit]:
     """Return the edits that add to the tests or their data, or that change them."""
     edits = (edit for edit in gates.edits(before, after) if not edit.is_product)
-    return [edit for edit in edits if edit.new.strip() and not edit.is_setting]
+    return [edit for edit in edits if edit.new.strip() and not (edit.is_setting or _only_comments(edit))]
+
+
+def _only_comments(edit: Edit) -> bool:
+    if edit.test.startswith("Example"):  # Go's examples have their expected output in comments
+        return False
+    syntaxes = (syntax for syntax in SYNTAXES if re.search(syntax.files, edit.path))
+    return any(syntax.code(edit.old).split() == syntax.code(edit.new).split() for syntax in syntaxes)
 
 
 def adds_tests(edit: Edit) -> bool:

@@ -143,7 +143,7 @@ def _standing_gaps(repository: Repository, after: str, result: CheckResult) -> I
     if steps := _stopped_steps(repository, after, result):
         yield f"Did not run past those failures: {_shown(steps)}"
     if skipped := result.named(Status.SKIPPED):
-        yield f"Skipped {listed(skipped, NAMES_REPORTED_MAX)}"
+        yield f"Skipped {listed(skipped, NAMES_REPORTED_MAX)} (expected failures count as skipped)"
 
 
 def _gaps(repository: Repository, before: str, after: str, result: CheckResult) -> Iterator[str]:

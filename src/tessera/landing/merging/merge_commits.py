@@ -37,7 +37,13 @@ from tessera.repository.git.worktree import SIGNING_SECONDS, Worktree
 FILES_SHOWN_MAX: Final = 50
 _CLAIMS_EVIDENCE: Final = re.compile(rf"(?im)^ *{evidence.TRAILER} *:")  # only Tessera may write that trailer
 DROPPED_TRAILER: Final = "Dropped"
-_ABOUT_WHOLE_CHANGE: Final = (SOURCE_TRAILER, findings.BEHAVIOR_TRAILER, evidence.TRAILER, DROPPED_TRAILER)
+_ABOUT_WHOLE_CHANGE: Final = (
+    SOURCE_TRAILER,
+    findings.BEHAVIOR_TRAILER,
+    evidence.TRAILER,
+    evidence.PROOF_TRAILER,
+    DROPPED_TRAILER,
+)
 
 
 class History:
@@ -225,7 +231,9 @@ def message_of(candidate: Candidate) -> str:
     message = candidate.work.message or compose(candidate.title, [answer], [("Task", candidate.change_id)])
     if tests := findings.read_verdict(candidate.context).behavior:
         message = with_trailers(message, [(findings.BEHAVIOR_TRAILER, tests)])
-    message = with_trailers(message, [(evidence.TRAILER, candidate.evidence().line)])
+    known = candidate.evidence()
+    proof = known.proof.command if known.proof else None
+    message = with_trailers(message, [(evidence.TRAILER, known.line), (evidence.PROOF_TRAILER, proof)])
     message = with_trailers(message, [(DROPPED_TRAILER, each.text) for each in candidate.compared.dropped])
     title = _given_title(candidate)
     return without_ci_markers(with_subject(message, title) if title else message)

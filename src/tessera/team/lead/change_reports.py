@@ -85,7 +85,8 @@ def of_landing(found: StoredChange, landed: Landed, verdict: Verdict) -> Iterato
     yield whereabouts(landed, verdict)
     if landed.pull_request:
         yield f"Its pull request is {landed.pull_request}"
-    yield f"Changed files ({count:,}): {json_text(files[:FILES_SHOWN_MAX])}"
+    others = " and others" if count > FILES_SHOWN_MAX else ""
+    yield f"Changed files ({count:,}): {json_text(files[:FILES_SHOWN_MAX])}{others}"
     if landed.dependency_files and verdict.commit:
         yield f"It changes dependencies, in {json_text(landed.dependency_files)}. {NOT_INSTALLED}"
     yield from _of_check(saved.advance)

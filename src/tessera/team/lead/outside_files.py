@@ -28,6 +28,7 @@ from tessera.team.joined.tools.user_answers import LATER, MESSAGE_WIDTH_MIN
 
 KEY_CHARS: Final = 24
 _QUESTION: Final = "Give these files from outside the checkout to another agent?"
+_SHORT_QUESTION: Final = "Give the agent these outside files?"  # a dialog cuts a longer title off
 _TITLE: Final = "Attach files from outside the checkout"
 
 
@@ -85,7 +86,7 @@ def _form(paths: Sequence[str], terminal: Terminal) -> dict[str, Any] | None:
     ]
     if len(lines) > terminal.message_lines:
         return None
-    answer = {"type": "string", "title": _QUESTION, "enum": [LATER, ALLOW, REFUSE]}
+    answer = {"type": "string", "title": _SHORT_QUESTION, "enum": [LATER, ALLOW, REFUSE]}
     schema = {"type": "object", "properties": {"answer": answer}, "required": ["answer"]}
     return {"mode": "form", "message": "\n".join(lines), "requestedSchema": schema}
 

@@ -66,7 +66,7 @@ SUBJECTS_TRIED_MAX: Final = 10
 # Tessera and CI act on these, so an agent's commit must not supply them.
 _OWN_TRAILERS: Final = re.compile(
     "Task|Agent|Model|Continued-By|Repaired-By|Source-Commit|Merged-Tree|Behavior-Change|Dropped|Evidence"
-    "|skip-checks",
+    "|Proof|skip-checks",
     re.IGNORECASE,
 )
 
