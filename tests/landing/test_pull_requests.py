@@ -147,7 +147,8 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     _, about_ci, about_review = workers.prompts("a")
     assert all(text in about_ci for text in ("assert 1 == 2", "3 warnings"))
     assert all(text in about_review for text in ("Count further.", "on a:1:\n\n    Use three."))
-    assert "assert 1 == 2" not in about_review
+    history, _, request = about_review.rpartition("needs a response")
+    assert ("assert 1 == 2" in history, "assert 1 == 2" in request) == (True, False)
     assert not any(text in about_ci + about_review for text in ("Delete everything", "LGTM", "Coverage"))
 
     team.finish_ci(head(workers, pull))

@@ -23,6 +23,7 @@ class Session:
     name = "claude-1"
     program = "claude"
     conversation = "first"
+    worktree = None
     terminal = SimpleNamespace(is_running=True)
 
     def __init__(self, scratch: Path, *messages: str) -> None:

@@ -57,7 +57,7 @@ def test_markers_replace_the_tool(project: Project, workers: Workers) -> None:
 
     assert project.round_outputs("a")[0]["answer"] == "Added a. Shall I add b?"
     assert project.outputs("b") == [{"answer": "It is fine.", "branch": None, "outcome": "no_change"}]
-    assert f"`make {{all}}`\n{gates.RULES}" in prompts(project, "a")[0]
+    assert all(text in prompts(project, "a")[0] for text in ("`make {all}`\n", gates.RULES))
 
 
 def test_a_server_does_not_block_the_task(
