@@ -146,6 +146,11 @@ function observeJestConfig(jestConfig) {
   };
 }
 
+// Mocha has `titlePath` only since version 4.
+function titlesOf(test) {
+  return test.root ? [] : [...(test.parent ? titlesOf(test.parent) : []), test.title];
+}
+
 function observeMocha({ prototype }) {
   const { run } = prototype;
   prototype.run = function (done) {
@@ -157,7 +162,7 @@ function observeMocha({ prototype }) {
       if (done) done(Math.max(0, failures - results.excusedFailures));
     });
     for (const [event, status] of Object.entries({ pass: "passed", fail: "failed", pending: "skipped" })) {
-      runner.on(event, (test) => results.add(test.file, test.titlePath(), status, this.options.bail));
+      runner.on(event, (test) => results.add(test.file, titlesOf(test), status, this.options.bail));
     }
     return runner;
   };
