@@ -12,6 +12,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+import tessera
 from benchmarks.change import copies, lead
 from benchmarks.change.copies import Copy
 from benchmarks.evidence import fixes, inert
@@ -83,20 +84,21 @@ def replay(copy: Copy, fix: Fix, versions: Sequence[Version]) -> Iterator[Replay
     with lead.team_of(copy, settings, AGENT, count=1) as team:
         repository = repository_of(copy.root)
         assert repository
-        with closing(Tessera(recorded(repository))) as store:
+        with closing(tessera.open(recorded(repository))) as store:
             for version in versions:
-                runs_before = _runs(repository.state)
+                runs_before = _runs(copy)
                 proof = {"proof": f"tar -xmf {FILES}/tests.tar && {check}"} if version.has_proof else {}
                 text = f"{fix.subject}\npatch={version.patch} ({version}, {time.time():.0f})"
                 answer = team.call("delegate", text=text, worktree="change", **proof)
                 task_id = re.findall(r"elegated as (\S+)\.", answer)[0]
                 found, state = _wait(store, task_id)
-                runs = _runs(repository.state) - runs_before
+                runs = _runs(copy) - runs_before
+                assert runs or not found.change.landed, "the results of the check are stored elsewhere"
                 yield Replay(
                     fix.commit,
                     version,
                     status=state.status,
-                    evidence=evidence_in(found.rounds[-1].landing or found.checkpoint),
+                    evidence=evidence_in(found.rounds[-1].landing if found.change.landed else found.checkpoint),
                     line=found.change.landed.evidence if found.change.landed else "",
                     question=state.question.question if state.question else "",
                     causes=tuple(each.cause for each in found.rounds if each.cause),
@@ -139,10 +141,11 @@ def _wait(store: Tessera, task_id: str) -> tuple[StoredChange, State]:
         time.sleep(POLL_SECONDS)
 
 
-def _runs(state: Path) -> Counter[str]:
+def _runs(copy: Copy) -> Counter[str]:
     """Return how often the check has run on each tree."""
     runs = Counter[str]()
-    for file in state.glob("checks/*.json"):
+    repositories = Path(copy.env["HOME"], ".local/state/tessera/repositories")
+    for file in repositories.glob(f"{copy.root.name}-*/checks/*.json"):
         result = lenient.read(file, CheckResult)
         runs[file.name.partition(".")[0]] += result.runs if result else 0
     return runs
