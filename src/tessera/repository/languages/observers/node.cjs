@@ -148,6 +148,7 @@ function observeJestConfig(jestConfig) {
 
 // Mocha has `titlePath` only since version 4.
 function titlesOf(test) {
+  if (test.titlePath) return test.titlePath();
   return test.root ? [] : [...(test.parent ? titlesOf(test.parent) : []), test.title];
 }
 
