@@ -222,7 +222,7 @@ FORMS = [
          "Answered", {"input": "2026"}, {"input": "  "}),
     Form("work.html buttons", "/work/tasks/{task_id}", "/work?queue={q}",
          lambda store, queue: parked(store, queue, {"type": "boolean"}), "Yes", "Answered"),
-    Form("review.html approve", "/work/reviews/{question_id}", "/work/reviews/{found}", in_review, "Approve",
+    Form("review.html comments", "/work/reviews/{question_id}", "/work/reviews/{found}", in_review, "Approve",
          "Approve"),
     Form("review.html reject", "/work/reviews/{question_id}", "/work/reviews/{found}", in_review,
          "Reject and", "Reject", {"comment": "Not needed"}),
