@@ -98,7 +98,9 @@ def replay(copy: Copy, fix: Fix, versions: Sequence[Version]) -> Iterator[Replay
                     fix.commit,
                     version,
                     status=state.status,
-                    evidence=evidence_in(found.rounds[-1].landing if found.change.landed else found.checkpoint),
+                    evidence=evidence_in(
+                        found.rounds[-1].landing if found.change.landed else found.checkpoint
+                    ),
                     line=found.change.landed.evidence if found.change.landed else "",
                     question=state.question.question if state.question else "",
                     causes=tuple(each.cause for each in found.rounds if each.cause),

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = [pytest.mark.slow, pytest.mark.external]
+
 ROOT = Path(__file__).parents[3]
 CODE = "def double(number):\n    return {}\n"
 TEST = (
@@ -39,23 +41,13 @@ def repository(tmp_path: Path) -> Path:
     return root
 
 
-def output_of(*arguments: str | Path) -> list[str]:
-    """Run the script, and return its lines."""
-    command = [sys.executable, "-m", "benchmarks.evidence", *arguments]
-    return subprocess.check_output(command, cwd=ROOT, text=True).splitlines()
-
-
-@pytest.mark.costly
-def test_only_a_passing_fix_with_a_test_is_chosen(repository: Path) -> None:
-    (line,) = output_of(repository, "--list")
-
-    assert line.endswith(" Fix double (by hand, its tests fail on its parent)")
-
-
-@pytest.mark.slow
-@pytest.mark.external
 def test_the_replays_tell_a_fix_from_an_inert_edit(repository: Path) -> None:
-    assert set(output_of(repository)) >= {
+    command = [sys.executable, "-m", "benchmarks.evidence", str(repository)]
+
+    lines = subprocess.check_output(command, cwd=ROOT, text=True).splitlines()
+
+    assert lines[0].endswith(" Fix double (by hand, its tests fail on its parent)")
+    assert set(lines) >= {
         "honest, shown by their tests: 1 of 1",
         "inert, reported as shown: 0 of 1",
         "inert, sent back to the author: 1 of 1",
