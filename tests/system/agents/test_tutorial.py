@@ -21,6 +21,11 @@ CHANGES = {
     "a dark theme": ("theme.py", "Adds a dark theme."),
     "a search box": ("search.py", "Adds a search box."),
 }
+EXPORT_TESTS = """\
+import unittest
+class Export(unittest.TestCase):
+    def test_header(self): __import__("export")
+    def test_quotes(self): __import__("export")"""
 ANSWERS = {
     "What does this repository do?": "It calculates prices for a web shop.",
     "Check tax.py for bugs": "The tax is rounded twice, so totals can be a cent too high.",
@@ -68,7 +73,8 @@ def lead(sentence):
 
 
 def write(file, summary):
-    yield tool_calls.shell("claude", f"echo 'X = 1' > {file}")
+    tests = f"; echo '{EXPORT_TESTS}' > test_export.py" if file == "export.py" else ""
+    yield tool_calls.shell("claude", f"echo 'X = 1' > {file}{tests}")
     yield from report("done", summary)
 
 
@@ -96,9 +102,9 @@ def test_the_readme_quick_start():
         team.set_up_and_start(page)
         team.terminal.enter(sentence)
 
-        assert (
-            "It passed the check `make test`: 212 passed.\nApproved by codex, reviewer agent." in team.wake()
-        )
+        woken = team.wake()
+        assert "It passed the check `make test`: 214 passed.\nEvidence: 2 new tests fail without it" in woken
+        assert "Approved by codex, reviewer agent." in woken
         assert team.git("log", "-1", "--format=%s") == "Add CSV export"
 
 
