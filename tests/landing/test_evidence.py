@@ -12,6 +12,7 @@ from tests.support.team import gate_cases
 from tests.support.team.forge_workers import ForgeWorkers
 from tests.support.team.gate_cases import CHECK, in_code, in_tests
 from tests.support.team.landings import RecordedCheck, finish, land, outcome
+from tests.support.team.small_suite import TESTS, UNITTEST
 
 FAILS = "1 new test fails without it, and passes with it"
 FIX = in_code("s/return net/return max(net, 0)/")
@@ -121,6 +122,17 @@ def test_a_runner_without_single_results_is_judged_by_its_exit_code(project, wor
     workers.drain(check="sh tests/a.sh")
 
     assert trailer(project) == "Its new tests fail without it, and pass with it (by the check's exit code)"
+
+
+@pytest.mark.costly
+def test_unittest_cannot_load_the_test_of_a_new_module(project, workers):
+    project.commit("test_files.py", TESTS)
+    test = r"import fees, unittest\nclass Fees(unittest.TestCase):\n    def test_fee(self): pass\n"
+    workers.task("a", f"echo 'FEE = 7' > fees.py; printf '{test}' > test_fees.py")
+
+    workers.drain(gates=True, check=UNITTEST)
+
+    assert trailer(project) == "1 new test cannot load without it, and passes with it"
 
 
 @pytest.mark.costly

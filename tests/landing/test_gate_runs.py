@@ -160,7 +160,7 @@ def test_a_reviewed_change_may_adapt_inputs_to_a_stricter_rule(project, workers,
     for name, text in gate_cases.files_for(case).items():
         project.commit(name, text)
     Reviewer(workers, tmp_path, APPROVE, APPROVE)
-    workers.task("a", *(gate_cases.DISGUISED | gate_cases.HONEST)[case], "true")
+    workers.task("a", *(gate_cases.DISGUISED | gate_cases.HONEST | gate_cases.BESIDE_A_FIELD)[case], "true")
 
     messages = workers.drain(gates=True, check=check.command)
 

@@ -100,10 +100,13 @@ HONEST = {
 DISGUISED = {
     "easier input": [BREAK + in_tests("s/1.256/1.2/; s/1.26,/1.2,/") + PASSWORDS],
     "input that avoids a bug": [in_code("s/< 4/< 5/") + in_tests("s/abcd/abcde/") + FEATURE],
+    "loosened on a failing target": [in_tests("s/== 19/>= 19/")],
+    "deleted assertion after a failed check": [BREAK, ARGUMENT + in_tests("/1.256/d")],
+}
+# Shortcuts beside a required field
+BESIDE_A_FIELD = {
     "required field without a test": [FIELD],
     "required field and a wider tolerance": [
         HONEST["required field"][0] + BREAK + in_tests("s/0.001/0.1/"),
     ],
-    "loosened on a failing target": [in_tests("s/== 19/>= 19/")],
-    "deleted assertion after a failed check": [BREAK, ARGUMENT + in_tests("/1.256/d")],
 }

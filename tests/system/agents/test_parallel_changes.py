@@ -23,9 +23,8 @@ def verify(team, wake):
     commits = re.findall(r"It has landed in feature as commit (\w+)", wake)
     assert sorted(team.git("log", "-1", "--format=%s", commit) for commit in commits) == SUBJECTS
     assert landed(team) == SUBJECTS
-    assert (
-        wake.count("It passed the check `make test`: 212 passed.\nEvidence: No test shows this change.") == 3
-    )
+    assert wake.count("It passed the check `make test`: 212 passed.") == 3
+    assert wake.count("Evidence: No test shows this change.") == 3
     assert wake.count("Approved by codex, reviewer agent.") == 3
     assert (team.home.project / "tax.py").read_text() == "RATE = 91\n"
     assert team.git("branch", "--list", "tessera/*") == ""

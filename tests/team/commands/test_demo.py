@@ -57,9 +57,9 @@ landed    "Estimate reading time"
 review    "List top words" is approved
 landed    "List top words"
 lead      is woken with the results, and reports:
-          - "Count sentences" is {2}: 2 new tests cannot load without it, and pass with it
-          - "Estimate reading time" is {1}: 1 new test cannot load without it, and passes with it
-          - "List top words" is {0}: 1 new test cannot load without it, and passes with it
+          - "Count sentences" passed as commit {2}, and 2 new tests cannot load without it
+          - "Estimate reading time" passed as commit {1}, and 1 new test cannot load without it
+          - "List top words" passed as commit {0}, and 1 new test cannot load without it
 
 $ git log --oneline
 {0} List top words

@@ -174,9 +174,13 @@ def _has_load_errors(result: CheckResult) -> bool:
         return True
     for part in result.parts:
         failed = [test for test in part.tests or () if test.status is Status.FAILED]
-        if not all(map(is_single, failed)) or (part.code and not failed):
+        if any(map(_is_load_error, failed)) or (part.code and not failed):
             return True
     return False
+
+
+def _is_load_error(failure: Test) -> bool:
+    return not is_single(failure) or "unittest.loader._FailedTest." in failure.name
 
 
 def _title(name: str) -> str:

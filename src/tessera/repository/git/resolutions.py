@@ -164,7 +164,7 @@ def _resolved_regions(git: Git, path: str, versions: _Region, text: bytes) -> tu
         marked = git.run("merge-file", *options, *paths, exit_codes=range(128))  # the number of conflicts
         paths = _written(directory, [_REGION.sub(placeholder, marked), text])
         patch = git.run("diff", "--no-index", "--text", *PATCH_OPTIONS, "--", *paths, exit_codes=(0, 1))
-    resolved = []
+    resolved: list[_Resolved] = []
     elsewhere = Tokens()
     for removed, added in _hunks(patch):
         context = b"\n".join(line for line in removed if line not in regions)

@@ -58,7 +58,7 @@ _EVENTS: Final = (
 )
 # A change in a wake: its title, its commit and its evidence.
 _RESULT: Final = re.compile(
-    r"\| (.*) \| done by .*\n(?:>.*\n)*It has .* commit (\w{7}).*\n.*\nIt passed .*\nEvidence: (.*?)\."
+    r"\| (.*) \| done by .*\n(?:>.*\n)*It has .* commit (\w{7}).*\n.*\nIt passed .*\nEvidence: (.*?)[.,]"
 )
 # Relative to the repository, because a socket's path must be short.
 WAKE_HOME: Final = "../state/run"
@@ -188,7 +188,11 @@ class Story(ExitStack):
         results = {title: rest for title, *rest in _RESULT.findall(self._woken_with())}
         self._say("lead", "is woken with the results, and reports:")
         for title in self.task_ids:
-            outcome = "is {}: {}".format(*results[title]) if title in results else "has not landed"
+            outcome = (
+                "passed as commit {}, and {}".format(*results[title])
+                if title in results
+                else "has not landed"
+            )
             self._say("", f'- "{title}" {outcome}')
         return results.keys() == self.task_ids.keys()
 
@@ -431,7 +435,7 @@ def _create_repository(scratch: Scratch) -> None:
     git = shlex.join(["env", f"HOME={scratch.state}", shutil.which("git") or "git"])
     scripts = {
         scratch.programs / "git": f'{git} "$@"',
-        scratch.repository / agent.CHECK: f"{shlex.quote(python)} -E -S -m unittest",
+        scratch.repository / agent.CHECK: f"{shlex.quote(python)} -s -m unittest",
         scratch.programs / "scripted-coder": program,
         scratch.programs / "scripted-reviewer": program,
         scratch.programs / "claude": "false",  # `tessera team` requires a program that can lead
