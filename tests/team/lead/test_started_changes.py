@@ -144,15 +144,16 @@ def test_after_a_repair_the_reviewer_gets_the_summary_of_the_whole_change(team, 
     assert re.search(r"because it has failed in the merge queue\.\s+.*test ! -e broken", reviews)
 
 
-def test_a_second_review_has_the_whole_summary_and_explains_the_deleted_files(team, project, critic):
+def test_a_second_review_has_the_first_summary_and_explains_the_deleted_files(team, project, critic):
     team.set_up(SCRIPTED, critic, landing=LANDING)
     lead = team.lead()
     task_id = lead.change("write a a", "write bug x", "report done Adds a.", to="scripted", review="critic")
     lead.result(task_id)
 
     reviews = (team.sessions / "reviews").read_text()
-    summaries = re.findall(r"author's summary\s+```(.*?)```", reviews, re.S)
-    assert ["Adds a." in each for each in summaries] == [True, True]
+    assert re.search(
+        r"author's summary\s+```\s+Adds a\..*Summaries of earlier rounds\s+- Adds a\.", reviews, re.S
+    )
     assert "`git status` shows those\ndeletions, but they are not part of the change" in reviews
     assert "because a reviewer agent has requested changes." in "".join(prompts(project, task_id)[1:])
 
