@@ -57,7 +57,9 @@ def test_status_judges_a_change_by_its_own_branch(lead, project):
     project.git("switch", "--quiet", "other")
 
     status = project.run("status")
-    assert re.search(r"Landed in main \(1\)\n.*Add a\n\nNot in main \(1\)\n  Add b", status), status
+    assert re.search(
+        r"Landed in main \(1\)\n.*Add a\n.*No test shows.*\n\nNot in main \(1\)\n  Add b", status
+    ), status
 
     project.run("retry", lost, "-m", "Again.\n> write b b")
     until(lambda: "Landed in main (2)" in project.run("status"))
