@@ -64,7 +64,7 @@ def test_a_terminal_gets_few_lines_and_the_report_while_it_waits(project, cli):
         assert "fixes: 2 landed" in shell.read_until()
     assert [line.split(":")[0] for line in lines if "Do a" in line] == ["started", "finished", "landed"]
     start = [line for line in lines if "Do " not in line and "sign-in" not in line]  # the link may come later
-    assert len(start) == 4
+    assert len(start) == 5  # with the evidence of the landing
     (log,) = (Path(line.split()[-1]) for line in lines if "full log" in line)
     assert (log.parent, log.stat().st_mode & 0o777) == (project.state, 0o600)
     for text in ("a private clone", "preflight: passed", "checking: Do a: running the check", "2 landed"):
